@@ -156,7 +156,7 @@ groups:
         expr: increase(coracle_elements_dead_total[1h]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "Jobs have failed redeliver_limit deliveries. They wait in the lists coracle:dead:*; see docs/redelivery.md."
+          summary: "Popped jobs may not have reached a worker, or have failed too often. They wait in the keys coracle:dead:*; see docs/redelivery.md."
 
       # Established links hide an expired certificate until one of them breaks. One with a short
       # lifetime is not overdue until its renewal time.

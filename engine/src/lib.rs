@@ -75,9 +75,9 @@ pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
 pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus, RedeliveryCounts};
 pub use api::{
-    CheckpointWork, ClientId, DiskCapacity, DiskRoom, DiskSpace, Divergence, Input, LogWriter,
-    NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment, Token,
-    Unblock, UpgradeConsent, Via,
+    CheckpointWork, ClientId, Delivery, DiskCapacity, DiskRoom, DiskSpace, Divergence, Input,
+    LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,
+    Token, Unblock, UpgradeConsent, Via,
 };
 pub use command::documents::{Document, StoredDocument};
 pub use command::glob::matches_name;

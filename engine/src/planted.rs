@@ -444,13 +444,27 @@ coracle_raft::planted_bugs! {
         "A script that is too long for a core keeps what it has written there \
          (docs/internals/leader-execution.md).";
     AnyCommandAcknowledges "any-command-acknowledges"
-        "Any command of its connection ends a hold (docs/internals/failover.md).";
+        "Any command of its connection ends a hold (docs/internals/holds.md).";
     AnyCloseAcknowledges "any-close-acknowledges"
-        "Any orderly close of its connection ends a hold (docs/internals/failover.md).";
-    RemotePopHoldsNothing "remote-pop-holds-nothing"
-        "A coordinated pop from a remote queue stores no hold (docs/internals/failover.md).";
+        "Any orderly close of its connection ends a hold (docs/internals/holds.md).";
+    CoordinatorHoldsNothing "coordinator-holds-nothing"
+        "A coordinated pop stores no hold (docs/internals/holds.md).";
+    UncertainPopForgotten "uncertain-pop-forgotten"
+        "A pop with an unknown outcome counts as delivered (docs/internals/holds.md).";
+    UnsentReplyReleased "unsent-reply-released"
+        "A reply that has not left when its connection ends counts as delivered \
+         (docs/internals/holds.md).";
+    RestartReleasesHolds "restart-releases-holds"
+        "A core takes the holds of its earlier start for delivered (docs/internals/holds.md).";
+    AbandonedAlwaysRequeued "abandoned-always-requeued"
+        "An element that may be delivered returns to any queue (docs/internals/holds.md).";
+    TroubleIgnored "trouble-ignored"
+        "A worker that leaves because its node has failed it releases its job \
+         (docs/internals/holds.md).";
+    DeliveredReplyReturned "delivered-reply-returned"
+        "A hold whose release is late or lost returns to its queue (docs/internals/holds.md).";
     RequeueIgnoresCounter "requeue-ignores-counter"
-        "An element returns although its hold was renewed (docs/internals/failover.md).";
+        "An element returns although its hold was renewed (docs/internals/holds.md).";
     ReserveIgnoresSplice "reserve-ignores-splice"
         "Coordinated pushes may use the memory of workers (docs/internals/failover.md).";
     SlowNodeLeads "slow-node-leads"
@@ -495,7 +509,7 @@ coracle_raft::planted_bugs! {
         "A leader appends a write that fits its store, whatever the entries before it will do \
          (docs/internals/large-commands.md).";
     UnreadReplyAcknowledged "unread-reply-acknowledged"
-        "A pipelined pop ends the holds of the pops before it (docs/internals/failover.md).";
+        "A pipelined pop ends the holds of the pops before it (docs/internals/holds.md).";
 
     // Sentinels.
     EachNodeSucceeds "each-node-succeeds"

@@ -263,7 +263,7 @@ def _():
 def measure(program=None):
     system = (RedisWithSentinels, program) if program else (Coracle, SETTINGS)
     with running(*system) as (servers, application):
-        applications = [application(it) for it in MEASURED]
+        applications = [application(it) for it in [*MEASURED, "RQ"]]
         survive_all(servers, applications)
         count_lost(applications)
 

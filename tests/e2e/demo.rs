@@ -187,7 +187,7 @@ fn a_demo_offers_sentinels_and_redelivery() {
     let mut worker = Client::connect(port.parse().expect("a port")).expect("it listens");
     worker.run("LPUSH jobs one");
     assert_eq!(words(&worker.run("BRPOP jobs 0")), "jobs one");
-    assert_eq!(words(&worker.run("EXISTS coracle:held:ardp:jobs")), "1");
+    assert_eq!(words(&worker.run("CONFIG GET redeliver")), "redeliver jobs*");
     read_until(&mut terminal, &mut shown, "demo> ");
     terminal.write_all(b"exit\r").expect("it reads");
     assert!(child.wait().expect("it ends").success());

@@ -32,6 +32,7 @@ mod faults;
 mod full_disk;
 mod functions;
 mod history;
+mod holds;
 mod key_events;
 mod keyless;
 mod keyspace;

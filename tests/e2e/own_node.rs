@@ -58,8 +58,7 @@ fn stops_find_planted_bugs() {
 /// The engine's tests have the rules. These are the parts that only a connection knows.
 #[test]
 fn the_end_of_a_connection_decides_whether_its_element_returns() {
-    // Counts of deliveries would keep the hash of holds.
-    let flags = ["--redeliver", "other, jobs*", "--redeliver-limit=0"].map(str::to_owned).to_vec();
+    let flags = ["--redeliver", "other, jobs*"].map(str::to_owned).to_vec();
     let cluster = Cluster::start(&Options { flags, ..Options::single() });
     let mut client = cluster.nodes[0].client();
     let cases: [(&str, &[&str], &[u8]); 7] = [
@@ -82,7 +81,8 @@ fn the_end_of_a_connection_decides_whether_its_element_returns() {
             assert_eq!(client.run(&format!("CLIENT KILL ID {id}")), Reply::Integer(1));
         }
     }
-    wait_until("no hold is left", || words(&client.run("EXISTS coracle:held:ardp:jobs")) == "0");
+    // The others would have returned first.
+    wait_until("the last one is back", || client.run("LPOS jobs 5-killed") != Reply::Null);
     let returned = words(&client.run("SORT jobs ALPHA"));
     assert_eq!(returned, "1-closed 2-refused 3-in-multi 4-cut 5-killed");
 }

@@ -1,5 +1,5 @@
 //! Redelivery beside the rest of a node: pipelines, settings that close or refuse clients, users,
-//! and the tools. An element takes ten seconds to return, so most tests look at its hold.
+//! and the tools. An element takes ten seconds to return, so most tests count holds.
 
 use std::process::Command;
 
@@ -8,6 +8,7 @@ use coracle_engine::Reply;
 use crate::common::client::{Client, words};
 use crate::common::process::succeed;
 use crate::common::{CORACLE, Cluster, Options, wait_until};
+use crate::monitoring::sum;
 
 const HOLDS: &str = "coracle:held:ardp:jobs";
 
@@ -17,8 +18,10 @@ fn start(mut options: Options, flags: &str) -> Cluster {
     options.flags.extend(flags.split_whitespace().map(String::from));
     let mut cluster = Cluster::prepare(&options);
     for index in 0..cluster.nodes.len() {
-        let port = cluster.free_ports().plain.to_string();
-        cluster.nodes[index].set("--sentinel-port", &port);
+        for flag in ["--sentinel-port", "--admin-port"] {
+            let port = cluster.free_ports().plain.to_string();
+            cluster.nodes[index].set(flag, &port);
+        }
         cluster.nodes[index].start();
     }
     cluster.wait_until_ready();
@@ -30,13 +33,10 @@ fn say(client: &mut Client, line: &str) -> String {
     words(&client.run(line))
 }
 
-/// The held elements of `jobs`, sorted. Unlike counters, they begin with a letter.
-fn held(client: &mut Client) -> String {
-    let values = say(client, &format!("HVALS {HOLDS}"));
-    let mut jobs: Vec<_> =
-        values.split(' ').filter(|it| it.starts_with(char::is_alphabetic)).collect();
-    jobs.sort_unstable();
-    jobs.join(" ")
+/// Waits until the clients of the first node have so many elements to acknowledge.
+fn expect_holds(cluster: &Cluster, count: u32, what: &str) {
+    let port = cluster.nodes[0].flag("--admin-port").parse().expect("a port");
+    wait_until(what, || sum(port, "coracle_holds") as u32 == count);
 }
 
 fn tool(cluster: &Cluster, line: &str) -> String {
@@ -51,17 +51,17 @@ fn a_command_acknowledges_only_replies_that_left_before_it_arrived() {
     let [mut client, mut worker] = [(); 2].map(|()| cluster.nodes[0].client());
     client.run("LPUSH jobs a b c d e f g");
     for (input, replies, want) in [
-        ("BRPOP jobs 0\r\nBRPOP jobs 0\r\nBRPOP jobs 0\r\nBRP", 3, "a b c"),
-        ("OP jobs 0\r\n", 1, "a b c d"),
-        ("BRPOP jobs 0\r\nPING\r\nBRPOP jobs 0\r\n", 3, "e f"),
-        ("BRPOP jobs 0\r\nQUIT\r\n", 2, "g"),
+        ("BRPOP jobs 0\r\nBRPOP jobs 0\r\nBRPOP jobs 0\r\nBRP", 3, 3),
+        ("OP jobs 0\r\n", 1, 4),
+        ("BRPOP jobs 0\r\nPING\r\nBRPOP jobs 0\r\n", 3, 2),
+        ("BRPOP jobs 0\r\nQUIT\r\n", 2, 0),
     ] {
         worker.send_raw(input.as_bytes()).expect("sent");
         (0..replies).for_each(|_| _ = worker.reply().expect("a reply"));
-        // This write follows any acknowledgement in the log.
-        client.run(&format!("HDEL {HOLDS} none"));
-        assert_eq!(held(&mut client), want, "{input:?}");
+        expect_holds(&cluster, want, input);
     }
+    assert_eq!(say(&mut client, "BRPOP jobs 30"), "jobs g");
+    assert_eq!(say(&mut client, "DBSIZE"), "0");
 }
 
 /// The jobs of closed workers return, on a full node. That of the open one does not.
@@ -95,11 +95,12 @@ fn what_closes_pauses_or_refuses_clients_loses_no_job_and_repeats_no_running_one
     assert_eq!(client.run("CONFIG SET timeout 2 maxmemory 64mb"), Reply::OK);
     wait_until("the node is full", || say(&mut client, "HSET cache a b").starts_with("OOM"));
     assert_eq!(client.run("CLIENT PAUSE 3000 WRITE"), Reply::OK);
-    wait_until("three jobs return", || held(&mut client) == "slow");
+    wait_until("three jobs return", || say(&mut client, "LLEN jobs") == "3");
+    expect_holds(&cluster, 1, "one is running");
     idle.iter_mut().for_each(|it| _ = it.read_to_close().expect("it was idle"));
     assert_eq!(say(&mut client, "SORT_RO jobs ALPHA"), "deleted denied killed");
     assert_eq!(slow.run("QUIT"), Reply::OK);
-    wait_until("its job is acknowledged", || held(&mut client).is_empty());
+    expect_holds(&cluster, 0, "its job is acknowledged");
     assert_eq!(say(&mut client, "LLEN jobs"), "3");
 }
 
@@ -128,7 +129,6 @@ fn holds_and_dead_jobs_have_the_rights_of_their_queue_and_holds_no_notifications
         let want = format!("pmessage __keyspace@* __keyspace@0__:jobs {name}");
         assert_eq!(words(&listener.reply().expect("an event")), want);
     }
-    assert_eq!(held(&mut client), "");
 }
 
 /// `jobs` has several pieces, `jobs2` only a hold, and `jobs3` has become a string.
@@ -160,7 +160,8 @@ fn an_export_returns_held_jobs_and_a_pattern_takes_them_along() {
     assert_eq!(lines.map(|it| say(&mut client, it)), ["head", "tail", "200", "only", "2"]);
     client.run("FLUSHALL");
     tool(&cluster, "restore saved --match jobs");
-    assert_eq!([held(&mut client), say(&mut client, "DBSIZE")], ["head tail", "2"]);
+    let lines = [&format!("HLEN {HOLDS}"), "DBSIZE"];
+    assert_eq!(lines.map(|it| say(&mut client, it)), ["4", "2"]);
 }
 
 #[test]

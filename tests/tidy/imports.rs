@@ -40,7 +40,7 @@ const CORE: &[&[&str]] = &[
     &["context"],
     &["control", "guards", "outages", "events"],
     &["space", "upgrade", "stalls"],
-    &["leaders", "admission"],
+    &["leaders", "admission", "holds"],
     &["values", "reads", "proposal", "blocking"],
     &["repair"],
     &["coordinator", "maintenance"],

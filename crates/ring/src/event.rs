@@ -129,6 +129,8 @@ pub enum Event {
         key: Key,
         /// The cause.
         error: io::Error,
+        /// The bytes that the kernel had taken before.
+        bytes: usize,
         /// The chunks, for reuse.
         chunks: Vec<Chunk>,
     },

@@ -136,6 +136,12 @@ impl Ring {
         self.queued_bytes(socket, libc::SIOCOUTQNSD as _)
     }
 
+    /// Bytes that the kernel has taken for a socket, and that the peer has not acknowledged. A
+    /// reset leaves the number as it is.
+    pub fn unacknowledged_bytes(&self, socket: SocketId) -> usize {
+        self.queued_bytes(socket, libc::TIOCOUTQ)
+    }
+
     /// Bytes that have arrived on a socket, and that no receive has taken out of it yet.
     pub fn unread_bytes(&self, socket: SocketId) -> usize {
         self.queued_bytes(socket, libc::FIONREAD)
@@ -329,8 +335,8 @@ impl Ring {
             Err(error) if error.raw_os_error() == Some(libc::EINTR) => {}
             other => {
                 let error = other.err().unwrap_or_else(|| io::ErrorKind::WriteZero.into());
-                let (_, chunks) = self.recycle(outgoing);
-                events.push(Event::SendFailed { socket: id, key, error, chunks });
+                let (bytes, (_, chunks)) = (outgoing.sent_bytes, self.recycle(outgoing));
+                events.push(Event::SendFailed { socket: id, key, error, bytes, chunks });
                 return;
             }
         }

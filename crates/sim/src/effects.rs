@@ -49,6 +49,7 @@ impl World {
         self.send(host, effects.sends.drain(..));
         self.pipeline_replies(host, &effects)?;
         self.worker_replies(host, &effects);
+        self.pop_replies(host, &effects)?;
         self.listen(host, &mut effects)?;
         // The reply tells a client as much as the end of its connection would, or more.
         let disconnects = std::mem::take(&mut effects.disconnects);

@@ -42,6 +42,7 @@ mod operator;
 mod orders;
 mod phantom_key;
 pub mod plan;
+mod pops;
 mod queue;
 mod quorum_uptime;
 mod quorums;

@@ -278,7 +278,7 @@ impl World {
         }
         core.set_redelivery(self.plan.has_redelivery.then_some(jobs::PATTERN).as_slice());
         core.set_delivery_limit(jobs::DELIVERY_LIMIT);
-        core.hasten_redelivery();
+        core.set_look_period(self.plan.look_period() / MS);
         let knows_nothing = |raft: &Raft| {
             HardState { term: raft.term(), vote: raft.vote() } == HardState::FORGOTTEN
         };

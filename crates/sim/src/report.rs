@@ -107,6 +107,10 @@ counters! {
     jobs_requeued,
     /// Held jobs that went to the dead jobs.
     jobs_dead,
+    /// Elements that pops with default settings have delivered.
+    elements_delivered,
+    /// Those that came from the dead jobs.
+    dead_jobs_found,
     /// Key events that feeds have delivered.
     events_delivered,
     /// Gaps in those feeds.

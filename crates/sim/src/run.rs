@@ -77,24 +77,23 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let timeless =
-        options.profile.without_full_disks(seed).without_waits(seed).without_field_times(seed);
+    let chosen = options.profile.without_pops(seed);
+    let timeless = chosen.without_full_disks(seed).without_waits(seed).without_field_times(seed);
     let replicated = timeless.without_sole_replicas(seed);
     let base = replicated.without_walks(seed);
     let uniform = base.without_limits().without_restores().without_core_counts(seed);
     let sharded = uniform.without_events(seed).without_failover(seed).without_colocation(seed);
     let whole = sharded.without_small_steps(seed);
-    let profile = whole.without_backups(seed).without_pipelines(seed).with_hashes(options.profile);
-    let plan = Plan::draw(seed, profile, options.seconds).with_full_disks(options.profile);
+    let profile = whole.without_backups(seed).without_pipelines(seed).with_hashes(chosen);
+    let plan = Plan::draw(seed, profile, options.seconds).with_full_disks(chosen);
     let plan = if options.fixed { plan } else { plan.with_changes(profile) };
     let plan = plan.with_sessions(profile).with_leases(profile).with_transactions(profile);
     let plan = plan.with_collections(profile).with_backups(whole);
     let plan = plan.with_pipelines(whole).with_small_steps(sharded).with_colocation(uniform);
-    let plan = plan.with_failover(uniform).with_events(uniform).with_core_counts(options.profile);
-    let plan = plan.with_limits(options.profile).with_restores(options.profile);
-    let plan =
-        plan.with_walks(replicated).with_field_times(options.profile).with_sole_replicas(timeless);
-    let plan = plan.with_waits(options.profile);
+    let plan = plan.with_failover(uniform).with_events(uniform).with_core_counts(chosen);
+    let plan = plan.with_limits(chosen).with_restores(chosen);
+    let plan = plan.with_walks(replicated).with_field_times(chosen).with_sole_replicas(timeless);
+    let plan = plan.with_waits(chosen).with_pops(options.profile);
     let mut world = None;
     plant_named(options.bug);
     coracle_engine::testing::tap_events(plan.has_events);
@@ -180,6 +179,7 @@ fn phases(world: &mut World) -> Step {
     world.expect_progress_when_slow()?;
     world.expect_stable_masters()?;
     world.drain_jobs()?;
+    world.drain_pops()?;
     world.check_key_events()?;
     world.repeat_everything()?;
     world.read_all_sets()?;

@@ -22,6 +22,7 @@ use crate::network::Network;
 use crate::network::relays::Relays;
 use crate::orders::Operators;
 use crate::plan::{Fault, Plan, SECOND};
+use crate::pops::state::Pops;
 use crate::queue::{Micros, Queue};
 use crate::quorum_uptime::QuorumUptime;
 use crate::report::{Activity, Counters, Failure};
@@ -58,6 +59,7 @@ pub(crate) struct World {
     pub(crate) listers: Listers,
     pub(crate) script_threads: ScriptThreads,
     pub(crate) jobs: Jobs,
+    pub(crate) pops: Pops,
     /// By host.
     pub(crate) listeners: BTreeMap<usize, Listener>,
     pub(crate) key_events: Record,
@@ -150,6 +152,7 @@ impl World {
             listers: Listers::default(),
             script_threads: ScriptThreads::default(),
             jobs: Jobs::default(),
+            pops: Pops::default(),
             listeners: BTreeMap::new(),
             key_events: Record::default(),
             least_disk_latency: 0,
@@ -403,6 +406,7 @@ impl World {
                 }
                 self.tick_pipelines(host)?;
                 self.tick_workers(host)?;
+                self.tick_pops(host)?;
                 self.tick_listener(host);
                 self.grow_keys(host);
                 self.check_waits(host)?;

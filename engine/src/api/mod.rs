@@ -31,6 +31,15 @@ pub struct ClientId(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
+/// What a driver knows about replies that it has begun to send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// They have left.
+    Sent,
+    /// They may have, in part.
+    Unknown,
+}
+
 /// The kind of port on which a command arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Via {

@@ -238,12 +238,12 @@ pub struct GroupDigest {
 /// The elements that a core holds for redelivery, see [`crate::Core::set_redelivery`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RedeliveryCounts {
-    /// Elements that its clients have not acknowledged yet.
+    /// The holds of its clients that outlast their replies.
     pub holds: u64,
-    /// Elements that its clients have got since its start.
+    /// The number of those since its start.
     pub held: u64,
     /// Elements that it has returned to their queues since then.
     pub requeued: u64,
-    /// Elements that it has moved to lists of dead jobs since then.
+    /// Elements that it has moved to the dead jobs since then.
     pub dead: u64,
 }

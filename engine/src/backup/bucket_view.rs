@@ -11,7 +11,9 @@ use crate::backup::page::{
 use crate::backup::wire::integer;
 use crate::command::Command;
 use crate::command::encoding::CommandView;
+use crate::command::hold_tag::Fate;
 use crate::command::transaction_id::TransactionId;
+use crate::execute::collections::hash_holds::to_hashes;
 use crate::execute::collections::pieces::piece;
 use crate::execute::read::PartialReply;
 use crate::execute::two_phase::commit_ahead;
@@ -19,7 +21,7 @@ use crate::execute::values::Values;
 use crate::planted::{Bug, planted};
 use crate::store::collection::TreeLimits;
 use crate::store::{
-    Bucket, DropQueue, Item, LogClock, Part, Staged, ValueRef, ViewId, item_digest,
+    Bucket, DropQueue, Hold, HoldId, Item, LogClock, Part, Staged, ValueRef, ViewId, item_digest,
 };
 
 /// What an item counts as in a page beside its key and value: small ones cost time, not bytes.
@@ -34,6 +36,8 @@ pub(crate) struct BucketView {
     digest_left: u64,
     prepares: Vec<(TransactionId, Command)>,
     staged: Vec<(TransactionId, Staged)>,
+    holds: Vec<(HoldId, Hold)>,
+    hold_hashes: Vec<Box<[u8]>>,
 }
 
 /// A bucket that is being read.
@@ -58,6 +62,16 @@ pub(crate) struct Reading {
     in_log: Vec<Item>,
 }
 
+/// Any other hold is for a failure of its node, and a backup is none: its pop has happened.
+fn is_kept(fate: Fate) -> bool {
+    fate == Fate::Redeliver
+}
+
+/// The holds of a bucket that a backup has.
+pub(super) fn kept_holds(bucket: &Bucket) -> impl Iterator<Item = (HoldId, &Hold)> {
+    bucket.tables().holds.iter().filter(|(_, hold)| is_kept(hold.fate))
+}
+
 impl BucketView {
     /// Begins with what is in `bucket` now, which has the effect of `at`.
     pub(crate) fn new(bucket: &mut Bucket, at: LogIndex) -> Self {
@@ -65,7 +79,9 @@ impl BucketView {
         let prepares = prepared.map(|(id, it)| (*id, it.command.clone())).collect();
         let staged = bucket.transactions().staged().iter().map(|(id, it)| (*id, it.clone()));
         let (staged, digest_left) = (staged.collect(), bucket.items_digest());
-        Self { id: Some(bucket.begin_view(at)), digest_left, prepares, staged }
+        let holds = kept_holds(bucket).map(|(id, hold)| (id, hold.clone())).collect();
+        let hold_hashes = bucket.hold_hashes().map(Box::from).collect();
+        Self { id: Some(bucket.begin_view(at)), digest_left, prepares, staged, holds, hold_hashes }
     }
 
     /// Bytes of the old items that it keeps.
@@ -82,7 +98,7 @@ impl BucketView {
     /// Begins to read it. `blank` is an empty bucket for the same slots.
     pub(crate) fn read(
         mut self,
-        (bucket_index, blank): (usize, Bucket),
+        (bucket_index, mut blank): (usize, Bucket),
         since: LogIndex,
         committed: &[TransactionId],
     ) -> Reading {
@@ -95,12 +111,17 @@ impl BucketView {
         let staged: Vec<_> = self.staged.drain(..).filter(is_committed).map(|it| it.1).collect();
         let pieces = staged.iter().flat_map(Staged::pieces).map(CommandView::of_stored);
         let keys = commits.iter().map(Command::view).chain(pieces).flat_map(|it| it.keys());
+        // The holds are added to the hashes that are there already.
+        let locked_keys = keys.map(Box::from).chain(self.hold_hashes.drain(..)).collect();
+        blank.change_tables(|tables| {
+            self.holds.drain(..).for_each(|(id, hold)| tables.holds.insert(id, hold));
+        });
         Reading {
             bucket_index,
             count: 0,
             view: self,
             since,
-            locked_keys: keys.map(Box::from).collect(),
+            locked_keys,
             commits,
             staged,
             locked: blank,
@@ -158,6 +179,9 @@ impl Reading {
                 }
             }
             if self.staged.is_empty() {
+                for hash in to_hashes(&self.locked, is_kept, at.0).into_values() {
+                    self.locked.insert(hash);
+                }
                 self.items.extend(self.locked.items().cloned());
             }
         }

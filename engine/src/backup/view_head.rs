@@ -1,5 +1,6 @@
 //! The reply that opens a view: what a shard, or one bucket of it, held at one entry.
 
+use crate::backup::bucket_view::kept_holds;
 use crate::backup::wire::{Lost, Words, bytes_of, integer, list_of, number_of, words};
 use crate::command::transaction_id::{TRANSACTION_ID_BYTES, TransactionId};
 use crate::store::{Bucket, LogClock};
@@ -74,7 +75,9 @@ impl BucketHead {
         Self {
             slot: bucket.first_slot(),
             bytes: bucket.totals().data as u64,
-            digest: bucket.items_digest(),
+            digest: kept_holds(bucket)
+                .map(|it| it.0.0)
+                .fold(bucket.items_digest(), u64::wrapping_add),
             prepared: table.prepared().keys().chain(table.staged().keys()).copied().collect(),
             committed: Vec::new(),
         }

@@ -4,8 +4,9 @@
 use std::num::NonZeroU32;
 
 use crate::command::Command;
-use crate::command::encoding::{CommandView, Header, Op};
+use crate::command::encoding::{Header, Op};
 use crate::command::flags::stream::LAST_IDS;
+use crate::command::holds::{self, Caller, UNDOES};
 use crate::command::poll::{Condition, Want};
 use crate::command::stream_id::StreamId;
 use crate::{Reply, WallMillis};
@@ -88,9 +89,19 @@ impl BlockingCommand {
         !matches!(self.0.op, Op::XRead | Op::XReadGroup)
     }
 
-    /// The command, if it is one whose element can be held for redelivery.
-    pub(crate) fn holdable(&self) -> Option<CommandView<'_>> {
-        (self.0.op == Op::BLPop).then(|| self.0.view())
+    /// Whether its tries are to hold their elements.
+    pub(crate) const fn is_held(&self) -> bool {
+        self.0.is_held()
+    }
+
+    pub(crate) fn caller(&self) -> Caller {
+        Caller::of_blocking(&self.0.view())
+    }
+
+    /// Puts back what the try of this number has taken from the key of this position, if anything.
+    pub(crate) fn undo(&self, number: u64, position: usize, at: WallMillis) -> Command {
+        let key = self.0.keys().nth(position).expect("the pop has this key");
+        holds::return_to(key, UNDOES, &[number.to_le_bytes()], at)
     }
 
     /// Whether it is a pop with a choice of keys.

@@ -44,7 +44,8 @@ impl<'a> Delegation<'a> {
             let bytes = args.next()?;
             let command = Command::parse(Payload::new(bytes, coracle_crc::crc32c(bytes)))?;
             let is_of_client = |step: CommandView<'_>| {
-                step.op.is_part() && !matches!(step.op, Op::Splice | Op::Receipt | Op::Note)
+                step.op.is_part()
+                    && !matches!(step.op, Op::Splice | Op::Receipt | Op::Note | Op::Hold)
             };
             let is_plain = !command.has_tag() && !command.view().has_forward_tag();
             let is_sound = (command.op().is_part() || command.is_transaction())

@@ -1,8 +1,8 @@
 //! The encoding of commands in the log and between nodes.
 //!
 //! Layout, little-endian: op u8, flags u8, slot u16, argument count u32, stamp u64, operand i64,
-//! then each argument as length u32 and bytes. Only a [`SessionTag`] and a
-//! [forward tag](super::forward_tag) may follow the last one.
+//! then each argument as length u32 and bytes. Only a [`SessionTag`] or a
+//! [hold tag](super::hold_tag), and a [forward tag](super::forward_tag), may follow the last one.
 //!
 //! The operand is an expiry, unless the operation gives it another meaning. [`Header`] has a setter
 //! and [`CommandView`] an accessor for each meaning.
@@ -17,7 +17,7 @@ pub(crate) use crate::command::encoded_args::EncodedArgs;
 use crate::command::field;
 use crate::command::flags::{TAGGED, TIMED};
 use crate::command::forward_tag::{FORWARD_TAG_BYTES, HAS_FORWARD_TAG};
-
+use crate::command::hold_tag::{HAS_HOLD_TAG, HoldTag};
 use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
@@ -313,7 +313,7 @@ impl<'a> CommandView<'a> {
             slot,
             at: WallMillis(word(1)),
             operand: word(2).cast_signed(),
-            count: u32::from_le_bytes(header.as_chunks().0[1]) & !HAS_FORWARD_TAG,
+            count: u32::from_le_bytes(header.as_chunks().0[1]) & !(HAS_FORWARD_TAG | HAS_HOLD_TAG),
             bytes,
         }
     }
@@ -359,8 +359,14 @@ impl<'a> CommandView<'a> {
             rest = tail.get(u32::from_le_bytes(*len) as usize..)?;
         }
         let is_well_formed = !view.signature().has_formats || has_formats(&view);
-        let tag_bytes = if view.has_tag() { TAG_BYTES } else { 0 };
-        (rest.len() == tag_bytes + view.forward_tag_bytes() && is_well_formed).then_some(view)
+        let tag = &rest[..rest.len().checked_sub(view.forward_tag_bytes())?];
+        let has_its_tag = match (view.has_tag(), view.has_hold_tag()) {
+            (false, false) => tag.is_empty(),
+            (true, false) => tag.len() == TAG_BYTES,
+            (false, true) => view.op.is_holdable() && HoldTag::parse(tag).is_some(),
+            (true, true) => false,
+        };
+        (has_its_tag && is_well_formed).then_some(view)
     }
 
     pub(super) const fn signature(&self) -> &'static Signature {
@@ -381,7 +387,7 @@ impl<'a> CommandView<'a> {
         bytes.last_chunk().filter(|_| self.has_tag()).map(SessionTag::decode)
     }
 
-    const fn forward_tag_bytes(&self) -> usize {
+    pub(super) const fn forward_tag_bytes(&self) -> usize {
         if self.has_forward_tag() { FORWARD_TAG_BYTES } else { 0 }
     }
 

@@ -1,305 +1,322 @@
-//! The commands of redelivery, and the layout of holds (`docs/internals/failover.md`).
-//!
-//! The holds of a queue are an ordinary hash in its slot. Each has two fields: its id with the
-//! element, and a [`Counter`]. So no renewal copies an element. An element that is back in its
-//! queue leaves a field with the number of its failed deliveries.
+//! The commands of holds (`docs/internals/holds.md`). A pop with a [`HoldTag`] leaves its elements
+//! in a table of their bucket, until they are released or returned.
 
+use std::slice;
 use std::sync::Arc;
 
-use crate::command::encoding::{CommandView, Header, Op};
+use smallvec::SmallVec;
+
+use crate::command::encoding::{CommandView, HEADER_BYTES, Header, Op};
 use crate::command::flags::list::FROM_TAIL;
-use crate::command::{Command, KEY_BYTES_MAX, glob, parse_integer};
+use crate::command::hold_tag::{Fate, HAS_HOLD_TAG, HoldTag};
+use crate::command::{Command, KEY_BYTES_MAX, glob};
 use crate::{Database, Reply, SlotId, WallMillis};
 
-/// Begins the name of such a hash. Its CRC16 is 0 and it opens no hash tag, so it keeps the slot.
-const KEY_PREFIX: &[u8] = b"coracle:held:ardp:";
-/// The same for the list of a queue's dead jobs.
-const DEAD_PREFIX: &[u8; KEY_PREFIX.len()] = b"coracle:dead:bpbp:";
-/// The longest name of a queue that can have these keys.
-pub(crate) const QUEUE_NAME_BYTES_MAX: usize = KEY_BYTES_MAX - KEY_PREFIX.len();
-/// Follows the id in the field of a counter.
-const COUNTER_SUFFIX: &[u8] = b":renewals";
-/// Follows the checksum in the field of a returned element.
-const FAILURES_SUFFIX: &str = ":failures";
-/// Fields of one page.
-const PAGE_FIELDS: i64 = 1024;
+/// The byte of the header that has this bit.
+const FLAG_BYTE: usize = 7;
+const FLAG: u8 = (HAS_HOLD_TAG >> 24) as u8;
+
+/// Begins the name of a queue's dead jobs. Its CRC16 is 0 and it opens no hash tag, so it keeps the
+/// slot.
+pub(super) const DEAD_PREFIX: &[u8] = b"coracle:dead:bpbp:";
+/// Begin the names of the queues of Celery, Sidekiq and RQ, whose jobs must be safe to repeat.
+const JOB_QUEUES: [&[u8]; 3] = [b"celery", b"queue:", b"rq:queue:"];
 /// Steps of a pattern on one name.
 const PATTERN_FUEL: u32 = 1_000_000;
 
-/// Flag of [`Op::PopAndHold`] and [`Op::Requeue`]: the count of failed deliveries follows the
-/// element. Log entries of earlier releases lack the flag.
-pub(crate) const COUNTS_FAILURES: u8 = 32;
-/// Flag of [`Op::RenewHolds`]: see [`Counter::excused`].
+/// Flag of [`Op::Release`]: the holds stay, and will not count as failed deliveries.
 pub(crate) const EXCUSES: u8 = 1;
+/// Flag of [`Op::Return`]: the elements go to the end from which they came, as if never popped.
+pub(crate) const UNDOES: u8 = 1;
+/// Flag of [`Op::Hold`]: it has no hold, and ends those of its queue, which a client has deleted.
+pub(crate) const PURGES: u8 = 1;
 
-/// The name of the queue whose holds or dead jobs a key has; for any other key its own name.
-#[inline]
-pub fn owning_queue(mut name: &[u8]) -> &[u8] {
-    while let Some(rest) = queue_of_holds(name).or_else(|| name.strip_prefix(DEAD_PREFIX)) {
-        name = rest;
-    }
-    name
-}
-
-/// The name of the queue whose holds a key has, if it is such a key.
-#[inline]
-pub fn queue_of_holds(name: &[u8]) -> Option<&[u8]> {
-    name.strip_prefix(KEY_PREFIX)
-}
-
-/// What a field in a hash of holds has as its value.
+/// What the whole command of a pop tells about its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HoldField {
-    /// An element that was taken from the head of its queue.
-    FromHead,
-    /// One from the tail.
-    FromTail,
-    /// The renewals of a hold, or the failed deliveries of an element.
-    Counter,
+pub(crate) enum Caller {
+    Plain,
+    Blocked,
+    /// It blocks, and is a library for which an element is safe to repeat, whatever its queue is
+    /// called.
+    Library,
 }
 
-impl HoldField {
-    /// Tells it from the name of the field.
-    pub fn of(field: &[u8]) -> Self {
-        if counted_id(field).is_some() || is_failures_field(field) {
-            Self::Counter
-        } else if is_from_tail(field) {
-            Self::FromTail
+impl Caller {
+    /// That of a blocking pop. Celery adds a key for each priority to those of its queues. BullMQ
+    /// pops only markers, which wake its workers.
+    pub(crate) fn of_blocking(pop: &CommandView<'_>) -> Self {
+        let suffix: &[u8] = if pop.op == Op::BZPop { b":marker" } else { b"\x06\x169" };
+        let is_library = pop.own_keys().last().is_some_and(|key| key.ends_with(suffix));
+        if is_library { Self::Library } else { Self::Blocked }
+    }
+}
+
+/// Chooses the fates of holds.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Policy {
+    /// The glob patterns of the queues with redelivery.
+    patterns: Option<Arc<[Box<[u8]>]>>,
+    /// The cluster has the feature level of holds.
+    pub(crate) has_holds: bool,
+}
+
+impl Policy {
+    pub(crate) fn set_patterns(&mut self, patterns: &[impl AsRef<[u8]>]) {
+        let patterns = patterns.iter().map(|it| it.as_ref().into());
+        self.patterns = (patterns.len() > 0).then(|| patterns.collect());
+    }
+
+    /// The fate of what `pop` takes from a queue.
+    pub(crate) fn fate(&self, pop: &CommandView<'_>, caller: Caller, queue: &[u8]) -> Fate {
+        let name = Database::split(queue).1;
+        if caller != Caller::Plain && pop.op == Op::BLPop && self.redelivers(name) {
+            Fate::Redeliver
+        } else if caller == Caller::Library || is_job_queue(name) {
+            Fate::Requeue
         } else {
-            Self::FromHead
+            Fate::Dead
         }
     }
-}
 
-/// The glob patterns of the queues with redelivery.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Protected(Option<Arc<[Box<[u8]>]>>);
-
-impl Protected {
-    pub(crate) fn new(patterns: &[impl AsRef<[u8]>]) -> Self {
-        Self((!patterns.is_empty()).then(|| patterns.iter().map(|it| it.as_ref().into()).collect()))
-    }
-
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.0.is_none()
-    }
-
-    /// Whether the elements of a queue are held. In doubt they are.
-    pub(crate) fn contains(&self, queue: &[u8]) -> bool {
-        let (name, mut fuel) = (Database::split(queue).1, PATTERN_FUEL);
-        let patterns = self.0.as_deref().unwrap_or_default();
-        patterns.iter().any(|it| glob::matches(it, name, &mut fuel).unwrap_or(true))
-    }
-
-    /// The keys that a client's command or transaction deletes, and that may have holds.
-    pub(crate) fn deleted_by<'a>(&self, view: &CommandView<'a>) -> impl Iterator<Item = &'a [u8]> {
-        let deletions = view.steps().filter(|step| step.op == Op::Del);
-        deletions.flat_map(|step| step.own_keys()).filter(|key| {
-            self.contains(key)
-                && !is_holds_key(key)
-                && Database::split(key).1.len() <= QUEUE_NAME_BYTES_MAX
+    /// The keys of a `DEL` that may have lasting holds.
+    pub(crate) fn deleted_queues<'a>(
+        &self,
+        deletion: &CommandView<'a>,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let keys = self.has_holds.then(|| deletion.own_keys());
+        keys.into_iter().flatten().filter(|key| {
+            let name = Database::split(key).1;
+            is_job_queue(name) || self.redelivers(name)
         })
     }
 
-    /// Whether [`Self::deleted_by`] applies to an operation, and can find anything.
+    /// In doubt it does.
+    fn redelivers(&self, name: &[u8]) -> bool {
+        let (patterns, mut fuel) = (self.patterns.as_deref().unwrap_or_default(), PATTERN_FUEL);
+        patterns.iter().any(|it| glob::matches(it, name, &mut fuel).unwrap_or(true))
+    }
+}
+
+fn is_job_queue(name: &[u8]) -> bool {
+    JOB_QUEUES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+impl Op {
+    /// Whether it takes elements from a list or a sorted set, which then are only in its reply.
     #[inline]
-    pub(crate) const fn may_be_deleted_by(&self, op: Op) -> bool {
-        !self.is_empty() && matches!(op, Op::Del | Op::Exec)
+    pub(super) const fn is_holdable(self) -> bool {
+        matches!(self, Self::LPop | Self::LMPop | Self::BLPop) || self.pops_sorted_set()
+    }
+
+    const fn pops_sorted_set(self) -> bool {
+        matches!(self, Self::ZPop | Self::ZMPop | Self::BZPop)
     }
 }
 
-/// The counter of a hold: 40 bits of renewals, a bit that excuses it, and above those the earlier
-/// deliveries of its element that have failed.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Counter(i64);
+/// What a pop has taken.
+pub(crate) struct Popped<'a> {
+    pub(crate) queue: &'a [u8],
+    /// That of the queue among the keys.
+    pub(crate) position: usize,
+    pub(crate) is_sorted_set: bool,
+    pub(crate) is_from_tail: bool,
+    /// Elements in the order of their pops, each before its score if it has one, in nested lists.
+    pub(crate) replies: &'a [Reply],
+}
 
-impl Counter {
-    const EXCUSED: i64 = 1 << 40;
-    const FAILURE: i64 = 1 << 41;
-
-    /// Clients can write anything into the hash, which then counts as 0.
-    pub(crate) fn parse(text: &[u8]) -> Self {
-        Self(parse_integer(text).unwrap_or(0))
+impl<'a> CommandView<'a> {
+    #[inline]
+    pub(crate) const fn has_hold_tag(&self) -> bool {
+        self.bytes()[FLAG_BYTE] & FLAG != 0
     }
 
-    /// The counter of a new hold, given the value of its element's [`failures_field`].
-    pub(crate) fn first(failures: Option<&[u8]>) -> Self {
-        Self(failures.and_then(parse_integer).unwrap_or(0).saturating_mul(Self::FAILURE))
+    #[inline]
+    pub(crate) fn hold_tag(&self) -> Option<HoldTag<'a>> {
+        if !self.has_hold_tag() {
+            return None;
+        }
+        let start = self.ranges().last().map_or(HEADER_BYTES, |(_, end)| end);
+        HoldTag::parse(&self.bytes()[start..self.bytes().len() - self.forward_tag_bytes()])
     }
 
-    pub(crate) const fn renewed(self) -> Self {
-        Self(self.0.wrapping_add(1))
+    /// A copy of this pop, which has no tag of any kind, with a hold tag.
+    pub(crate) fn with_hold_tag(&self, tag: &HoldTag<'_>) -> Command {
+        let (bytes, released) = (self.bytes(), tag.released.as_flattened());
+        let head = tag.head();
+        let (first, rest) =
+            bytes.split_first_chunk::<{ FLAG_BYTE + 1 }>().expect("it has a header");
+        let mut first = *first;
+        first[FLAG_BYTE] |= FLAG;
+        let size = bytes.len() + head.len() + released.len() + tag.fates.len();
+        Command::concat(self.op, self.slot, size, |room| {
+            room.put(&first);
+            room.put(rest);
+            room.put(&head);
+            room.put(released);
+            room.put(tag.fates);
+        })
     }
 
-    /// Its node sends clients away, so the element is not to blame if the hold is abandoned.
-    pub(crate) const fn excused(self) -> Self {
-        Self(self.0 | Self::EXCUSED)
+    /// What this pop has taken, by its reply; `None` if that is nothing.
+    pub(crate) fn popped<'r>(&self, reply: &'r Reply) -> Option<Popped<'r>>
+    where
+        'a: 'r,
+    {
+        let (position, queue, replies) = match (self.op, reply) {
+            (Op::LPop | Op::ZPop, Reply::Array(all)) if !all.is_empty() => {
+                (0, self.key(), &all[..])
+            }
+            (Op::LPop, Reply::Bulk(_)) => (0, self.key(), slice::from_ref(reply)),
+            (_, Reply::Array(all)) => {
+                let (name, replies) = all.split_first()?;
+                let is_named = |key: &[u8]| Some(Database::split(key).1) == name.as_bytes();
+                let (position, queue) = self.own_keys().enumerate().find(|it| is_named(it.1))?;
+                (position, queue, replies)
+            }
+            _ => return None,
+        };
+        let is_sorted_set = self.op.pops_sorted_set();
+        let is_from_tail = !is_sorted_set && self.flags & FROM_TAIL != 0;
+        Some(Popped { queue, position, is_sorted_set, is_from_tail, replies })
+    }
+}
+
+impl Command {
+    /// Whether it may take elements from a list or a sorted set, which then are only in its reply.
+    /// A session keeps its replies, and a script may do anything with what it pops.
+    #[inline]
+    pub fn has_pops(&self) -> bool {
+        let pops = self.op.is_holdable()
+            || (self.op == Op::Exec && self.has_step(|step| step.op.is_holdable()));
+        pops && !self.has_tag()
     }
 
-    /// The failed deliveries of the element, once this hold is abandoned.
-    pub(crate) const fn failures(self) -> i64 {
-        self.0 / Self::FAILURE + (self.0 & Self::EXCUSED == 0) as i64
+    /// Has such elements kept until the driver [tells](crate::Core::note_replies) that the reply
+    /// has left.
+    pub fn hold_elements(&mut self) {
+        self.is_held = self.has_pops();
     }
 
-    pub(crate) fn encode(self) -> Vec<u8> {
-        self.0.to_string().into_bytes()
+    pub(crate) const fn is_held(&self) -> bool {
+        self.is_held
+    }
+
+    /// Whether it is a transaction that writes more than its pops. To undo those would tear it.
+    pub(crate) fn writes_beside_pops(&self) -> bool {
+        self.op == Op::Exec && self.has_step(|step| !step.op.is_holdable() && step.may_write())
+    }
+
+    /// Replaces each of its pops by a copy that `tag` makes.
+    pub(crate) fn tag_pops(&mut self, mut tag: impl FnMut(&CommandView<'_>) -> Command) {
+        let view = self.view();
+        if view.op != Op::Exec {
+            self.payload = tag(&view).payload;
+            return;
+        }
+        let tagged: Vec<_> = view.parts().map(|it| it.op.is_holdable().then(|| tag(&it))).collect();
+        let parts = view.parts().zip(&tagged);
+        let parts =
+            parts.map(|(old, new)| new.as_ref().map_or(old.bytes(), |it| it.payload.bytes()));
+        self.payload = Header::of(&view).encode(&parts.collect::<Vec<_>>()).payload;
+    }
+
+    /// Its steps with hold tags. Those of a transaction have their positions in its reply.
+    pub(crate) fn held_pops(
+        &self,
+    ) -> impl Iterator<Item = (Option<usize>, CommandView<'_>, HoldTag<'_>)> {
+        let steps = self.view().steps().filter(|step| step.op != Op::Unchanged).enumerate();
+        steps.filter_map(|(position, step)| {
+            Some((self.is_transaction().then_some(position), step, step.hold_tag()?))
+        })
     }
 }
 
-/// Names a hold. It begins with `L` or `R`, for the end of the list that the element comes from.
-pub(crate) type HoldId = Box<[u8]>;
-
-/// The id for the element of a `BLPOP` or `BRPOP`. `unique` must never be used again.
-pub(crate) fn hold_id(pop: &CommandView<'_>, unique: std::fmt::Arguments<'_>) -> HoldId {
-    let end = if pop.flags & FROM_TAIL == 0 { 'L' } else { 'R' };
-    format!("{end}-{unique}").into_bytes().into()
+/// The key of a queue's dead jobs; `None` if its name would be too long.
+pub(crate) fn dead_key(queue: &[u8]) -> Option<Vec<u8>> {
+    prefixed(DEAD_PREFIX, queue)
 }
 
-pub(crate) fn is_from_tail(id: &[u8]) -> bool {
-    id.starts_with(b"R")
+/// The key in the same database whose name has this prefix, unless that is too long.
+pub(super) fn prefixed(prefix: &[u8], key: &[u8]) -> Option<Vec<u8>> {
+    let (database, name) = key.split_at(key.len() - Database::split(key).1.len());
+    (prefix.len() + name.len() <= KEY_BYTES_MAX).then(|| [database, prefix, name].concat())
 }
 
-pub(crate) fn counter_field(id: &[u8]) -> Vec<u8> {
-    [id, COUNTER_SUFFIX].concat()
+/// Ends holds in the bucket of `slot`, whose elements have reached their clients.
+pub(crate) fn release(slot: SlotId, flags: u8, numbers: &[[u8; 8]]) -> Command {
+    Header::new(Op::Release, slot, WallMillis(0))
+        .with_flags(flags)
+        .encode(&[numbers.as_flattened()])
 }
 
-/// The inverse of [`counter_field`].
-pub(crate) fn counted_id(field: &[u8]) -> Option<&[u8]> {
-    field.strip_suffix(COUNTER_SUFFIX)
+/// Moves the elements of holds to `key`, which is their queue or its dead jobs. Its reply is their
+/// count. It may leave some of the holds for a further one.
+pub(crate) fn return_to(key: &[u8], flags: u8, numbers: &[[u8; 8]], at: WallMillis) -> Command {
+    let header = Header::new(Op::Return, SlotId::of_key(key), at).with_flags(flags);
+    header.encode(&[key, numbers.as_flattened()])
 }
 
-/// The field with the failed deliveries of an element. In its queue it has no id but its content.
-pub(crate) fn failures_field(element: &[u8]) -> Vec<u8> {
-    format!("{:08x}-{}{FAILURES_SUFFIX}", coracle_crc::crc32c(element), element.len()).into_bytes()
+/// The part of a coordinator's entry that stores an encoded hold, and releases others.
+pub(crate) fn hold_part(queue: &[u8], flags: u8, hold: &[u8], released: &[[u8; 8]]) -> Command {
+    let header = Header::new(Op::Hold, SlotId::of_key(queue), WallMillis(0)).with_flags(flags);
+    header.encode(&[queue, hold, released.as_flattened()])
 }
 
-pub(crate) fn is_failures_field(field: &[u8]) -> bool {
-    field.ends_with(FAILURES_SUFFIX.as_bytes())
-}
-
-/// The key of a queue's holds.
-pub(crate) fn holds_key(queue: &[u8]) -> Vec<u8> {
-    prefixed(KEY_PREFIX, queue)
-}
-
-fn prefixed(prefix: &[u8], queue: &[u8]) -> Vec<u8> {
-    let (database, name) = queue.split_at(queue.len() - Database::split(queue).1.len());
-    [database, prefix, name].concat()
-}
-
-pub(super) fn is_holds_key(key: &[u8]) -> bool {
-    queue_of_holds(Database::split(key).1).is_some()
-}
-
-/// A pop that also holds its element as `id`, and ends the hold `acknowledged` of the same queue.
-/// Each queue is followed by the key of its holds, or by itself if it is not to have any.
-pub(crate) fn pop_and_hold(
-    pop: &CommandView<'_>,
-    [id, acknowledged]: [&[u8]; 2],
-    flags: u8,
-    has_holds: impl Fn(&[u8]) -> bool,
-) -> Command {
-    let second = |queue| if has_holds(queue) { holds_key(queue) } else { queue.to_vec() };
-    let seconds: Vec<_> = pop.keys().map(second).collect();
-    let pairs = pop.keys().zip(&seconds).flat_map(|(queue, second)| [queue, second]);
-    let args: Vec<_> = [id, acknowledged].into_iter().chain(pairs).collect();
-    Header::new(Op::PopAndHold, pop.slot, pop.at).with_flags(pop.flags | flags).encode(&args)
-}
-
-/// The queues among the keys of an [`Op::PopAndHold`], each with the key of its holds, if any.
-pub(crate) fn queues<'a>(
-    mut keys: impl Iterator<Item = &'a [u8]>,
-) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> {
-    std::iter::from_fn(move || {
-        let queue = keys.next()?;
-        Some((queue, keys.next().filter(|&second| second != queue)))
-    })
-}
-
-pub(crate) fn acknowledge(queue: &[u8], ids: &[HoldId], at: WallMillis) -> Command {
-    let counters: Vec<_> = ids.iter().map(|id| counter_field(id)).collect();
-    on_holds(Op::HDel, 0, queue, ids.iter().zip(&counters).flat_map(|(id, it)| [&id[..], it]), at)
-}
-
-pub(crate) fn renew(queue: &[u8], ids: &[HoldId], flags: u8, at: WallMillis) -> Command {
-    on_holds(Op::RenewHolds, flags, queue, ids.iter().map(|id| &**id), at)
-}
-
-/// Returns an element to its queue, if its hold still has this counter.
-pub(crate) fn requeue(
-    queue: &[u8],
-    [id, counter]: [&[u8]; 2],
-    flags: u8,
-    at: WallMillis,
-) -> Command {
-    on_holds(Op::Requeue, flags, queue, [queue, id, counter], at)
-}
-
-/// As [`requeue`], to the list of dead jobs.
-pub(crate) fn bury(queue: &[u8], [id, counter]: [&[u8]; 2], at: WallMillis) -> Command {
-    on_holds(Op::Requeue, 0, queue, [&prefixed(DEAD_PREFIX, queue)[..], id, counter], at)
-}
-
-/// Removes counts of failures, if the queue is empty.
-pub(crate) fn forget_failures(queue: &[u8], fields: &[&[u8]], at: WallMillis) -> Command {
-    on_holds(Op::ForgetFailures, 0, queue, [queue].into_iter().chain(fields.iter().copied()), at)
-}
-
-/// Deletes all holds of these queues; `None` if there is no queue.
-pub(crate) fn purge<'a>(queues: impl Iterator<Item = &'a [u8]>, at: WallMillis) -> Option<Command> {
-    let keys: Vec<_> = queues.map(holds_key).collect();
-    let header = Header::new(Op::Del, SlotId::of_key(keys.first()?), at);
-    Some(header.encode(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>()))
-}
-
-/// Reads a page of counters. The first one has the cursor 0.
-pub(crate) fn read_counters(queue: &[u8], cursor: i64, at: WallMillis) -> Command {
-    let (cursor, count) = (cursor.to_le_bytes(), PAGE_FIELDS.to_le_bytes());
-    // No id has a colon.
-    on_holds(Op::HScan, 0, queue, [&cursor[..], &count, b"*:*"], at)
-}
-
-/// The next cursor, which is 0 at the end, and the fields and values of such a page.
-pub(crate) fn parse_counters(page: &Reply) -> Option<(i64, impl Iterator<Item = [&[u8]; 2]>)> {
-    let Reply::Array(parts) = page else { return None };
-    let [cursor, Reply::Array(fields)] = &parts[..] else { return None };
-    let counters = fields
-        .as_chunks()
-        .0
-        .iter()
-        .filter_map(|[field, counter]| Some([field.as_bytes()?, counter.as_bytes()?]));
-    Some((parse_integer(cursor.as_bytes()?)?, counters))
-}
-
-fn on_holds<'a>(
-    op: Op,
-    flags: u8,
-    queue: &[u8],
-    rest: impl IntoIterator<Item = &'a [u8]>,
-    at: WallMillis,
-) -> Command {
-    let key = holds_key(queue);
-    let mut args: Vec<&[u8]> = rest.into_iter().collect();
-    args.insert(0, &key);
-    Header::new(op, SlotId::of_key(queue), at).with_flags(flags).encode(&args)
+/// The fates of a pop's keys, as its tag has them.
+pub(crate) fn fates(pop: &CommandView<'_>, fate: impl Fn(&[u8]) -> Fate) -> SmallVec<[u8; 16]> {
+    let mut fates = SmallVec::new();
+    for key in pop.own_keys() {
+        fates.push(fate(key) as u8);
+    }
+    while matches!(fates[..], [.., before, last] if before == last) {
+        fates.pop();
+    }
+    fates
 }
 
 #[cfg(test)]
 mod tests {
+    use coracle_raft::Term;
+
     use super::*;
+    use crate::command::decode;
+    use crate::command::forward_tag::ForwardTag;
+
+    fn command(line: &str) -> Command {
+        decode(&Vec::from_iter(line.split(' ').map(str::as_bytes)), WallMillis(1)).unwrap()
+    }
 
     #[test]
-    fn holds_have_the_slot_and_the_database_of_their_queue() {
+    fn a_tag_is_read_back_also_before_a_forward_tag() {
+        let (pop, holder) = (command("BLPOP a celery b c 0"), crate::testing::addr(7, 3));
+        let fates =
+            fates(&pop.view(), |key| Policy::default().fate(&pop.view(), Caller::Blocked, key));
+        assert_eq!(fates[..], [0, 1, 0]);
+        let tag = HoldTag { number: 9, holder, released: &[[1; 8], [2; 8]], fates: &fates };
+        let tagged = pop.view().with_hold_tag(&tag);
+        let forward = ForwardTag { sender: 1, number: 2, acknowledged: 3, term: Term::new(4) };
+        for command in [tagged.view().with_forward_tag(forward), tagged.clone()] {
+            let view = CommandView::parse(command.payload().bytes()).unwrap();
+            let read = view.hold_tag().unwrap();
+            assert_eq!((read.number, read.holder, read.released), (9, holder, tag.released));
+            assert_eq!([1, 3].map(|at| read.fate(at)), [Fate::Requeue, Fate::Dead]);
+            assert!(view.args().eq(pop.view().args()));
+        }
+        let bytes = tagged.payload().bytes();
+        assert!((0..bytes.len() - 2).all(|len| CommandView::parse(&bytes[..len]).is_none()));
+        let other = command("GET a").view().with_hold_tag(&tag);
+        assert!(CommandView::parse(other.payload().bytes()).is_none());
+    }
+
+    #[test]
+    fn dead_jobs_have_the_slot_and_the_database_of_their_queue() {
         for database in Database::every() {
             for name in [&b""[..], b"celery", b"celery\x06\x163", b"a{tag}b", b"{}x", b"}{"] {
-                let (queue, key) = (database.key(name), holds_key(&database.key(name)));
+                let (queue, key) = (database.key(name), dead_key(&database.key(name)).unwrap());
                 assert_eq!(SlotId::of_key(&key), SlotId::of_key(&queue));
                 assert_eq!(Database::of_key(&key), database);
-                assert!(is_holds_key(&key) && !is_holds_key(&queue));
-                let dead = prefixed(DEAD_PREFIX, &queue);
-                assert_eq!(SlotId::of_key(&dead), SlotId::of_key(&queue));
-                assert_eq!(owning_queue(Database::split(&holds_key(&dead)).1), name);
             }
         }
+        assert_eq!(dead_key(&vec![b'x'; KEY_BYTES_MAX]), None);
     }
 }

@@ -4,7 +4,7 @@
 //! cluster has that level, cores then refuse it, and followers drop its entries.
 
 use crate::FeatureLevel;
-use crate::command::encoding::CommandView;
+use crate::command::encoding::{CommandView, Op};
 
 impl CommandView<'_> {
     /// The feature level from which all nodes know it and its parts.
@@ -14,9 +14,11 @@ impl CommandView<'_> {
     }
 }
 
-/// The table has no such operation. So that the gate is tested all the same, tests mark a key.
+/// No command of a client is refused for its level. So that the gate is tested, tests mark a key.
 fn is_of_level_8(command: &CommandView<'_>) -> bool {
-    cfg!(feature = "testing") && command.first_key() == Some(KEY_OF_LEVEL_8.as_bytes())
+    command.has_hold_tag()
+        || matches!(command.op, Op::Hold | Op::Release | Op::Return)
+        || (cfg!(feature = "testing") && command.first_key() == Some(KEY_OF_LEVEL_8.as_bytes()))
 }
 
 /// With the feature `testing`, every command that begins with this key needs level 8.

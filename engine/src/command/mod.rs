@@ -30,6 +30,8 @@ pub(crate) mod forward_tag;
 pub(crate) mod geo;
 pub(crate) mod glob;
 pub(crate) mod guard;
+pub(crate) mod hash_holds;
+pub(crate) mod hold_tag;
 pub(crate) mod holds;
 mod iter;
 mod levels;
@@ -79,7 +81,7 @@ pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, w
 pub use decode_error::DecodeError;
 pub use double::format_double;
 pub use glob::matches as matches_pattern;
-pub use holds::{HoldField, owning_queue, queue_of_holds};
+pub use hash_holds::{HoldField, owning_queue, queue_of_holds};
 pub use levels::KEY_OF_LEVEL_8;
 pub use limits::{
     COMMAND_BYTES_MAX, ENTRY_BYTES_MAX, FIELD_TIME_MS_MAX, KEY_BYTES_MAX, MESSAGE_BYTES_MAX,
@@ -127,6 +129,8 @@ pub struct Command {
     reports_reads: bool,
     /// See [`Command::set_move`].
     is_move: bool,
+    /// See [`Command::hold_elements`].
+    is_held: bool,
 }
 
 impl Command {
@@ -146,7 +150,13 @@ impl Command {
             writer: 0,
             reports_reads: false,
             is_move: false,
+            is_held: false,
         }
+    }
+
+    /// Makes it another command, and keeps what is no part of the encoding.
+    pub(crate) fn replace_encoding(&mut self, other: Self) {
+        (self.payload, self.op, self.slot) = (other.payload, other.op, other.slot);
     }
 
     /// Slot of its first key.

@@ -3,7 +3,7 @@
 use crate::command::encoding::CommandView;
 use crate::command::field::Fields;
 use crate::command::flags::{ANY_TYPE, ONE_DATABASE, TIMED, set, splice, stream};
-use crate::command::holds::is_holds_key;
+use crate::command::hash_holds::is_holds_key;
 use crate::command::limits::HYPERLOGLOG_BYTES;
 use crate::command::properties::{Access, Cost, Growth, Old, Properties, Role};
 use crate::command::table::Op;
@@ -94,11 +94,6 @@ impl Op {
     /// Whether it sets or shows the times of fields, which takes the exact time of the command.
     pub(crate) const fn uses_field_times(self) -> bool {
         matches!(self, Self::HExpire | Self::HGetEx | Self::HSetEx | Self::HTtl)
-    }
-
-    /// Whether it holds an element for redelivery.
-    pub(crate) const fn adds_hold(self) -> bool {
-        matches!(self, Self::PopAndHold)
     }
 
     /// Whether it takes the flag [`ORDERED`].

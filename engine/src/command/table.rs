@@ -86,6 +86,10 @@ entries {
     JournalEnd = 181 [Read Keyspace Metadata] ();
     /// The events of a key, beside its change in a coordinator's entry.
     Note = 182 [Write Shard Metadata] (key: Key, writer: Integer, names: Bytes);
+    /// The hold of a pop, beside the change of its queue in a coordinator's entry; see `holds`.
+    Hold = 184 [Write Shard Metadata] (key: Key, hold: Bytes, released: Bytes);
+    /// Ends the holds of a bucket that have these numbers.
+    Release = 185 [Write Internal Metadata] (numbers: Bytes);
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of
@@ -810,15 +814,19 @@ commands {
         (key: Keys) "key [key ...] timeout" parse(blocking::pop)
         op(BLPop = 92, (key: Keys, flags: Flags)) => list::pop_one
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
-        // Redelivery, see `holds`. Elements only move, so a full node takes them all.
-        op(PopAndHold = 93, (id: Bytes, acknowledged: Bytes, key: Keys, flags: Flags)) => holds::pop
+        // See `holds` and `hash_holds`. Elements only move, so a full node takes them all.
+        op(Return = 186, (key: Key, numbers: Bytes, flags: Flags)) => holds::return_to
+        { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
+        op(PopAndHold = 93, (id: Bytes, acknowledged: Bytes, key: Keys, flags: Flags))
+        => hash_holds::pop
         { access: Write, on: Shard, old: Elements, growth: Never, cost: Constant, joins: false }
-        op(RenewHolds = 94, (key: Key, id: List, flags: Flags)) => holds::renew
+        op(RenewHolds = 94, (key: Key, id: List, flags: Flags)) => hash_holds::renew
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
         op(Requeue = 95, (key: Key, queue: Key, id: Bytes, counter: Bytes, flags: Flags))
-        => holds::requeue
+        => hash_holds::requeue
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false }
-        op(ForgetFailures = 96, (key: Key, queue: Key, field: List)) => holds::forget_failures
+        op(ForgetFailures = 96, (key: Key, queue: Key, field: List))
+        => hash_holds::forget_failures
         { access: Write, on: Shard, old: Rows, growth: Never, cost: Constant, joins: false };
     BRPop "brpop" "2.0.0" List Slow [Blocking TimeoutLast NullList]
         "Removes and returns the tail of the first list that exists. Blocks until there is one."

@@ -6,7 +6,8 @@
 //! [`Op::Splice`] edits the version of a collection that its condition names. The same holds for an
 //! [`Op::Stage`], but several pieces may edit one key. [`Op::RenameInSlot`] moves a collection
 //! within its bucket; such parts come first. An [`Op::Note`] has the events of a key, and no effect
-//! on a live one. An expiry may be negative: a moment of log time, top bit set.
+//! on a live one. An [`Op::Hold`] keeps what a pop has taken from it. An expiry may be negative: a
+//! moment of log time, top bit set.
 
 use smallvec::SmallVec;
 

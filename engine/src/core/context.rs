@@ -8,7 +8,7 @@ use coracle_raft::{BatchSeq, GroupId, NodeId};
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
 use crate::command::Command;
-use crate::command::holds::Protected;
+use crate::command::holds::Policy;
 use crate::core::delays::Delays;
 use crate::core::eager::state::Eager;
 use crate::core::groups::{Groups, Memo};
@@ -29,7 +29,8 @@ use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
 use crate::{
-    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, SlotId, UpgradeConsent, WallMillis,
+    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent,
+    WallMillis,
 };
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
@@ -75,8 +76,7 @@ pub(super) struct Context {
     pub(super) has_stalled: bool,
     /// See [`crate::Core::set_notifications`].
     pub(super) has_notifications: bool,
-    /// See [`crate::Core::set_redelivery`].
-    pub(super) protected: Protected,
+    pub(super) hold_policy: Policy,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
     pub(super) next_batch: BatchSeq,
@@ -258,6 +258,11 @@ impl Context {
     #[inline]
     pub(super) fn estimate_reply(&self, command: &Command) -> Estimate {
         Estimate::of(Replicas { groups: &self.groups, map: &self.config.map }, command)
+    }
+
+    /// Has pops hold their elements if the present layout allows that.
+    pub(super) fn update_hold_policy(&mut self) {
+        self.hold_policy.has_holds = self.config.map.level() >= FeatureLevel::V8;
     }
 
     /// Has signals go to the peer cores of the present layout.

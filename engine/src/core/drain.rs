@@ -97,6 +97,7 @@ impl Core {
     pub fn has_pending(&self, mode: Drain) -> bool {
         self.pipelines.are_ready()
             || self.blocking.has_unsent()
+            || self.holds.has_unsent()
             || self.feeds.has_pending()
             || self.ctx.has_effects()
             || self.withheld.is_due(self.ctx.persisted_batch, self.ctx.ticks)
@@ -168,6 +169,9 @@ impl Core {
             self.advance_clients();
         }
         self.send_for_waiters();
+        if self.holds.has_unsent() {
+            self.send_hold_requests();
+        }
         if self.feeds.are_due() {
             self.send_for_feeds();
         }

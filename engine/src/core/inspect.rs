@@ -62,6 +62,12 @@ pub struct Stored {
 pub struct View(ViewId);
 
 impl Core {
+    /// The holds in the tables of the replica of a group, if it is here.
+    pub fn stored_holds(&self, group: GroupId) -> usize {
+        let buckets = self.ctx.groups.get(group).into_iter().flat_map(|it| it.store.buckets());
+        buckets.map(|bucket| bucket.tables().holds.iter().count()).sum()
+    }
+
     /// Whether it would serve a read of a group by a lease when its boot clock shows `boot_ms`.
     pub fn has_lease(&self, group: GroupId, boot_ms: u64) -> bool {
         let group = self.ctx.groups.get(group).filter(|_| self.ctx.config.has_leases);

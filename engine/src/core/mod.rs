@@ -16,6 +16,7 @@ mod eager;
 mod events;
 mod groups;
 mod guards;
+mod holds;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod inspect;
 mod leaders;
@@ -70,6 +71,7 @@ use crate::core::eager::state::Eager;
 use crate::core::eager::withheld::Withheld;
 use crate::core::events::{Feeds, Source};
 use crate::core::groups::Groups;
+use crate::core::holds::Holds;
 use crate::core::leaders::leadership::Leaderships;
 use crate::core::leaders::time;
 use crate::core::lookahead::Lookahead;
@@ -124,6 +126,7 @@ pub struct Core {
     shares: OpenShares,
     coordinator: Coordinator,
     blocking: Blocking,
+    holds: Holds,
     feeds: Feeds,
     event_source: Source,
     leaderships: Leaderships,
@@ -199,7 +202,7 @@ impl Core {
             consent: Default::default(),
             has_stalled: false,
             has_notifications: false,
-            protected: Default::default(),
+            hold_policy: Default::default(),
             memory_reports: MemoryReports::default(),
             next_batch: BatchSeq::new(1),
             eager: Eager::default(),
@@ -221,6 +224,7 @@ impl Core {
             config,
         };
         ctx.groups.are_eager = ctx.eager.review(&ctx.config.map, addr);
+        ctx.update_hold_policy();
         ctx.update_signal_readers();
         Self {
             pipelines: Pipelines::default(),
@@ -235,6 +239,7 @@ impl Core {
             spanning_reads: SpanningReads::default(),
             shares: OpenShares::default(),
             blocking: Blocking::default(),
+            holds: Holds::new(&ctx.config),
             feeds: Feeds::default(),
             event_source: Source::new(),
             leaderships: Leaderships::new(count),
@@ -387,6 +392,7 @@ impl Core {
     fn client_gone(&mut self, client: ClientId) {
         self.ctx.out.room.set_gate(client, None);
         self.forget_waiter(client);
+        self.forget_holds(client);
         let generation = self.pipelines.forget(client);
         let is_its = |origin| match origin {
             Origin::Client(command) => (command.client, command.generation) == (client, generation),

@@ -36,6 +36,11 @@ pub(super) fn is_down(ctx: &Context, group: GroupId) -> bool {
     down_from(ctx, group).is_some_and(|tick| tick <= ctx.ticks)
 }
 
+/// Whether commands on some shard fail, or would.
+pub(super) fn is_any_overdue(ctx: &Context) -> bool {
+    ctx.shards().any(|shard| overdue_from(ctx, shard).is_some_and(|tick| tick <= ctx.ticks))
+}
+
 pub(super) fn tick(ctx: &mut Context) {
     ctx.has_stalled = ctx.has_stalled && !ctx.shards().all(|shard| has_leader(ctx, shard));
 }

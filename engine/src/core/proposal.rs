@@ -47,10 +47,10 @@ pub(super) fn check(ctx: &mut Context, id: GroupId, task: &Task) -> Result<Surve
         Clearance::NeedsCoordinator => return Err(Obstacle::Large),
     }
     let survey = Survey::of(&view);
-    let Context { groups, clocks, protected, out, tally, .. } = ctx;
+    let Context { groups, clocks, out, tally, .. } = ctx;
     if view.slot != SlotId::CONTROLLER
-        && ((survey.is_in_doubt() && groups[id].is_too_large((&view, survey), clocks, out, tally))
-            || groups[id].may_delete_holds(&view, protected))
+        && survey.is_in_doubt()
+        && groups[id].is_too_large((&view, survey), clocks, out, tally)
     {
         return Err(Obstacle::Large);
     }
@@ -70,8 +70,9 @@ pub(super) fn check(ctx: &mut Context, id: GroupId, task: &Task) -> Result<Surve
     {
         return Err(Obstacle::Reserve(node));
     }
-    // Locks and receipts must go, however much waits.
-    let releases = matches!(view.op, Op::Decide | Op::Finish | Op::FinishPiece | Op::Resolve);
+    // Locks, receipts and holds must go, however much waits.
+    let releases =
+        matches!(view.op, Op::Decide | Op::Finish | Op::FinishPiece | Op::Resolve | Op::Release);
     if ctx.inflight_bytes() + task.size_bytes() > ctx.config.inflight_bytes_max && !releases {
         return Err(Obstacle::Overload);
     }
@@ -112,7 +113,10 @@ pub(super) fn append(
     if let Some(write) = polled {
         ctx.polls.note_proposal(&group.store, &write.view());
     }
-    if matches!(op, Op::Finish | Op::Forget) && !are_eager && !group.holds_urgent_read() {
+    if matches!(op, Op::Finish | Op::Forget | Op::Release)
+        && !are_eager
+        && !group.holds_urgent_read()
+    {
         ctx.tally.deferrable_bytes += bytes;
     }
     ctx.counters.proposals += 1;

@@ -60,7 +60,7 @@ impl Core {
             fetches_open: self.entry_repairs.len() as u64,
             large_commands: ctx.tally.large_commands,
             lookups: ctx.tally.lookups,
-            redelivery: self.blocking.holds.counts(),
+            redelivery: self.holds.counts(),
             ..ctx.counters
         }
     }

@@ -91,6 +91,7 @@ impl Core {
         }
         self.send_guard_requests();
         self.tick_blocking();
+        self.tick_holds();
         self.event_source.tick(&mut self.ctx);
         self.feeds.tick();
         self.expire_forwards();

@@ -37,6 +37,11 @@ impl Change {
         matches!(self, Self::Command(command) if command.op() == Op::Note)
     }
 
+    /// Whether it must be applied before the change of its key.
+    pub(super) fn precedes(&self) -> bool {
+        matches!(self, Self::Command(command) if matches!(command.op(), Op::Note | Op::Hold))
+    }
+
     /// Its bytes in the log, about.
     pub(crate) fn bytes(&self) -> usize {
         match self {

@@ -7,8 +7,8 @@ use crate::command::field::Fields;
 use crate::command::properties::{Access, Cost, Properties, Role};
 use crate::command::table::with_handlers;
 use crate::execute::collections::{
-    geo, hash, hash_expiry, holds, hyperloglog, list, restore, set, set_algebra, sort, sorted_set,
-    stream,
+    geo, hash, hash_expiry, hash_holds, hyperloglog, list, restore, set, set_algebra, sort,
+    sorted_set, stream,
 };
 use crate::execute::keys::{Items, Keys};
 use crate::execute::log_command::LogCommand;
@@ -16,7 +16,7 @@ use crate::execute::operands::{Expiry, Operands};
 use crate::execute::stop::{CommandResult, ReadBlocked, Stop};
 use crate::execute::values::Values;
 use crate::execute::work_budget::WorkBudget;
-use crate::execute::{bitmap, conditional, generic, lcs, string};
+use crate::execute::{bitmap, conditional, generic, holds, lcs, string};
 use crate::store::{Bucket, LogClock};
 
 /// Executes a read. `clocks` are the log clock and the time of the read.
@@ -57,9 +57,22 @@ pub(super) fn apply(
     bucket.remove_expired(&command.view, command.clock, &mut values.events);
     match command.view.op.properties() {
         Properties { access: Access::Read, .. } => Reply::error("ERR a read stands in the log"),
+        _ if command.view.has_hold_tag() => apply_held(bucket, values, command, budget),
         Properties { on: Role::Shard, .. } => write(Items::Bucket(bucket), values, command, budget),
         _ => Reply::error("ERR not a command on one bucket"),
     }
+}
+
+#[inline(never)]
+fn apply_held(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    command: &LogCommand<'_>,
+    budget: &WorkBudget,
+) -> Reply {
+    holds::pop(bucket, &command.view, |bucket| {
+        write(Items::Bucket(bucket), values, command, budget)
+    })
 }
 
 /// Executes a write, see [`Keys::for_write`].

@@ -23,7 +23,7 @@ pub(super) fn del(keys: &mut Keys<'_>, list: KeyList<'_>) -> CommandResult {
     if planted(Bug::UnaskedDeleteSkipped) && !keys.needs_reply() {
         return Ok(Reply::OK);
     }
-    Ok(Reply::count(list.filter(|key| keys.remove(key)).count()))
+    Ok(Reply::count(list.filter(|key| keys.delete(key)).count()))
 }
 
 pub(super) fn exists(keys: &Keys<'_>, list: KeyList<'_>) -> CommandResult {

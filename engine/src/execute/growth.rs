@@ -29,6 +29,7 @@ impl Leap {
         Some(match step.op {
             Op::RenameInSlot | Op::Apply if step.renames() => Self::Replaces,
             Op::Splice if step.flags & splice::KIND == Kind::String as u8 => Self::Replaces,
+            Op::Return => Self::Replaces,
             Op::LMove | Op::Requeue => Self::Moves,
             Op::XGroup if step.flags & (stream::CREATE | stream::SET_ID) != 0 => Self::Rewinds,
             Op::Apply | Op::Splice | Op::Restore | Op::AppendPiece => Self::Rewinds,

@@ -19,6 +19,7 @@ pub(crate) mod expiry_times;
 pub(crate) mod fetch;
 mod generic;
 pub(crate) mod growth;
+mod holds;
 mod items;
 mod keys;
 pub(crate) mod large;
@@ -111,6 +112,8 @@ pub(crate) fn apply(
         if command.view.op == Op::Resolve {
             let asked = Resolve::of(&command.view);
             return Ok(bucket.change_tables(|tables| tables.receipts.resolve(asked)).into_reply());
+        } else if command.view.op == Op::Release {
+            return Ok(holds::release(bucket, &command.view));
         }
         // Any replica may be asked for a receipt or get a retry, so all of them compute the reply.
         let (tag, session) = (command.view.forward_tag(), command.view.tag());

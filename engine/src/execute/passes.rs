@@ -15,6 +15,7 @@ use crate::events::EventList;
 use crate::execute::REPLY_BYTES_MAX;
 use crate::execute::change::Change;
 use crate::execute::copies::{Copies, KeyMap};
+use crate::execute::holds;
 use crate::execute::listings::{Listing, Scans};
 use crate::execute::lookups::KeyLookups;
 use crate::execute::notes::Notes;
@@ -85,6 +86,8 @@ pub(super) struct Pass {
     is_watch_broken: bool,
     /// `None` unless somebody needs them.
     notes: Option<Notes>,
+    /// The parts that change the holds of buckets, in their order.
+    holds: Vec<Command>,
     /// See [`Evaluation::script_reads`].
     script_reads: BTreeMap<usize, KeyMap<()>>,
 }
@@ -132,7 +135,7 @@ pub(crate) struct Executed {
 pub(crate) struct Evaluation {
     /// For the first commands of the batch, and at least one. The batch ends with them.
     pub(crate) results: Vec<Executed>,
-    /// At most one for each key, and then their notes. The error is the reply to the client.
+    /// At most one for each key, and then notes and holds. The error is the reply to the client.
     pub(crate) changes: Result<Vec<Change>, Reply>,
     /// Ascending, unless the command is large.
     pub(crate) touched: Vec<Box<[u8]>>,
@@ -202,6 +205,13 @@ impl Pass {
         self.bytes += self.notes.as_mut().map_or(0, |notes| notes.add(events));
     }
 
+    pub(super) fn add_holds(&mut self, parts: impl IntoIterator<Item = Command>) {
+        for part in parts {
+            self.bytes += part.payload().len();
+            self.holds.push(part);
+        }
+    }
+
     /// Takes a command that a script calls.
     pub(super) fn note_call(&mut self, call: &CommandView<'_>) {
         if let Some(keys) = self.script_reads.get_mut(&self.position).filter(|_| !call.may_write())
@@ -227,7 +237,7 @@ impl Workspace {
         // Nothing is ever undone: the batch is cut before a command that must write nothing.
         while has_failed && results.len() > 1 && !self.has_questions() && !self.pass.is_cancelled {
             let (source, script) = (self.source, self.script);
-            self = Self { source, script, ..Self::new(self.setting, self.protected, self.known) };
+            self = Self { source, script, ..Self::new(self.setting, self.hold_policy, self.known) };
             (results, has_failed) =
                 self.execute_batch(&batch[..results.len() - 1], run, &mut || false);
         }
@@ -262,6 +272,7 @@ impl Workspace {
                 let was_missing = |key: &[u8]| self.known.get(key).is_none_or(|it| it.version <= 0);
                 notes.append_to(&mut changes, self.setting.is_blind, was_missing);
             }
+            changes.extend(self.pass.holds.drain(..).map(Change::Command));
             (keys, self.check_changes(&changes).map(|()| changes))
         };
         let is_exceeded = (has_failed || changes.is_err()) && self.budget.is_exceeded();
@@ -404,7 +415,11 @@ impl Workspace {
                 }
                 _ => {
                     self.pass.needs_memory |= step.adds_memory();
-                    Ok(self.execute(&step))
+                    let reply = self.execute(&step);
+                    if step.has_hold_tag() {
+                        self.pass.add_holds(holds::parts(&step, &reply));
+                    }
+                    Ok(reply)
                 }
             };
             self.check_size()?;

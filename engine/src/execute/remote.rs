@@ -8,12 +8,11 @@ use crate::command::Command;
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::error::CommandError;
 use crate::command::flags::list::{FROM_TAIL, TO_TAIL};
-use crate::command::holds::{self, COUNTS_FAILURES, Counter, counter_field, failures_field};
+use crate::command::hash_holds::{self, COUNTS_FAILURES, Counter, counter_field, failures_field};
 use crate::execute::fetch::Need;
 use crate::execute::probe;
 use crate::execute::questions::Question;
 use crate::execute::workspace::Workspace;
-use crate::planted::{Bug, planted};
 use crate::store::Kind;
 use crate::{Reply, SlotId};
 
@@ -136,10 +135,10 @@ impl Workspace {
     }
 
     fn pop_and_hold(&mut self, view: &CommandView<'_>) -> Option<Reply> {
-        let first = holds::queues(view.keys()).find(|(queue, _)| self.copies.get(queue).is_some());
+        let first =
+            hash_holds::queues(view.keys()).find(|(queue, _)| self.copies.get(queue).is_some());
         let Some((queue, key)) = first else { return Some(Reply::Null) };
         let popped = self.part(view, Op::BLPop, view.flags & FROM_TAIL, queue, &[queue]);
-        let key = key.filter(|_| !planted(Bug::RemotePopHoldsNothing));
         let (Some(key), Reply::Array(pair)) = (key, &popped) else { return Some(popped) };
         let (id, old, element) = (view.arg(0), view.arg(1), pair.last()?.as_bytes()?);
         let field = failures_field(element);

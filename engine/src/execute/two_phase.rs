@@ -11,8 +11,8 @@ use crate::command::flags::{set, splice};
 use crate::command::transaction_id::{TransactionId, decode_slots};
 use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, NOTED, UNACKNOWLEDGED, Verdict};
 use crate::execute::log_command::LogCommand;
-use crate::execute::notes;
 use crate::execute::values::Values;
+use crate::execute::{holds, notes};
 use crate::planted::{Bug, planted};
 use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
 use crate::{EventName, Reply, SlotId};
@@ -196,12 +196,17 @@ impl Entry<'_, '_> {
         self.bucket.sweep_some(self.command.clock, &mut self.values.events);
     }
 
-    /// Records the events of a transaction. Returns whether its coordinator has logged them.
+    /// Records the events and the holds of a transaction. Returns whether its coordinator has
+    /// logged the events.
     fn apply_notes(&mut self, transaction: &CommandView<'_>) -> bool {
         let mut is_noted = transaction.op == Op::Stage && transaction.flags & NOTED != 0;
-        for note in transaction.parts().filter(|part| part.op == Op::Note) {
-            notes::apply(&note, self.bucket, self.command.clock, &mut self.values.events);
-            is_noted = true;
+        for part in transaction.parts() {
+            if part.op == Op::Note {
+                notes::apply(&part, self.bucket, self.command.clock, &mut self.values.events);
+                is_noted = true;
+            } else if part.op == Op::Hold {
+                holds::apply_part(self.bucket, &part);
+            }
         }
         is_noted
     }
@@ -251,6 +256,9 @@ impl Entry<'_, '_> {
                 (_, Some(expires_at)) => self.set_expiry(key, expires_at),
             };
             self.values.forget(old.as_ref());
+            if part.op == Op::Del {
+                holds::forget_failures_if_empty(self.bucket, key);
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use std::fmt;
 use crate::Reply;
 use crate::command::Script;
 use crate::command::encoding::{CommandView, Op};
-use crate::command::holds::{self, Protected};
+use crate::command::holds::{PURGES, Policy, hold_part};
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::copies::{Copies, KeyMap, StringEdits};
@@ -45,7 +45,7 @@ pub(crate) type Known = KeyMap<Found>;
 /// The keys of a script.
 pub struct Workspace {
     pub(super) setting: Setting,
-    pub(super) protected: Protected,
+    pub(super) hold_policy: Policy,
     pub(super) known: Known,
     pub(super) copies: Copies,
     pub(super) executor: Executor,
@@ -63,14 +63,14 @@ impl fmt::Debug for Workspace {
 }
 
 impl Workspace {
-    pub(crate) fn new(setting: Setting, protected: Protected, known: Known) -> Self {
+    pub(crate) fn new(setting: Setting, hold_policy: Policy, known: Known) -> Self {
         let mut copies = Copies::new(setting.fetch_ms);
         if setting.splits_strings {
             copies.string_edits = StringEdits::Split;
         }
         Self {
             setting,
-            protected,
+            hold_policy,
             known,
             copies,
             executor: Executor::new(setting.wall),
@@ -166,10 +166,9 @@ impl Workspace {
         if self.budget.has_met_limit() {
             return self.refuse(reply);
         }
-        if self.protected.may_be_deleted_by(view.op)
-            && let Some(purge) = holds::purge(self.protected.deleted_by(view), view.at)
-        {
-            self.execute(&purge.view());
+        if view.op == Op::Del {
+            let queues = self.hold_policy.deleted_queues(view);
+            self.pass.add_holds(queues.map(|queue| hold_part(queue, PURGES, &[], &[])));
         }
         reply
     }

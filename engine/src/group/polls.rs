@@ -68,6 +68,11 @@ impl HeldPolls {
         origin
     }
 
+    /// Whether clients wait for elements of a key.
+    pub(crate) fn are_for(&self, key: &[u8]) -> bool {
+        self.by_key.contains_key(key)
+    }
+
     /// The groups that have polls.
     pub(crate) fn groups(&self) -> Vec<GroupId> {
         let after = |&group: &GroupId| Some(self.held.range((group, u64::MAX)..).next()?.0.0);

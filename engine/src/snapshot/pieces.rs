@@ -260,7 +260,7 @@ impl SnapshotReader {
         let hasher = ahash::RandomState::with_seeds(at.index.get(), 1, 2, 3);
         let fetched = HashMap::with_hasher(hasher);
         let view = Some(bucket.begin_view(at.index));
-        let items = bucket.transactions().staged_items().collect();
+        let items = bucket.tables().items().collect();
         let (tables, digest) = (bucket.tables().encode().into(), bucket.tables().digest());
         let live = bucket.live().clone();
         Self { begin, view, items, rows_sent: 0, tables, digest, live, fetched }
@@ -477,7 +477,7 @@ impl SnapshotBuilder {
     fn complete(&mut self, digest: u64) -> Result<(), Malformed> {
         let mut found = Tables::decode(&self.tables).ok_or(Malformed)?;
         for item in &self.staged {
-            found.transactions.restore_staged(item).ok_or(Malformed)?;
+            found.restore(item).ok_or(Malformed)?;
         }
         self.bucket.change_tables(|tables| *tables = found);
         let whole =

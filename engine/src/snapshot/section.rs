@@ -138,7 +138,7 @@ impl SectionDraft {
     /// Adds the tables, which must be as [`About::at`] has left them.
     pub(crate) fn set_tables(&mut self, tables: &Tables) {
         self.tables = tables.encode();
-        tables.transactions.staged_items().for_each(|item| self.push(&item, 0));
+        tables.items().for_each(|item| self.push(&item, 0));
     }
 
     pub(crate) const fn about(&self) -> &About {
@@ -331,7 +331,7 @@ pub(crate) fn decode(
         })?;
     }
     each_collection(bytes, &mut advance, &mut |item| match Staged::is_item(item.version) {
-        true => bucket.change_tables(|it| it.transactions.restore_staged(&item)).ok_or(Malformed),
+        true => bucket.change_tables(|it| it.restore(&item)).ok_or(Malformed),
         false => insert(bucket, item),
     })
 }

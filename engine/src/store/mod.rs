@@ -18,6 +18,7 @@ mod digest;
 mod expiry;
 mod finished;
 mod hash;
+mod holds;
 mod item;
 mod key_changes;
 mod live_bytes;
@@ -44,6 +45,7 @@ pub(crate) use self::deferred_drop::DropQueue;
 pub(crate) use self::digest::item_digest;
 pub(crate) use self::finished::Finished;
 pub(crate) use self::hash::{mix, stable_hash};
+pub(crate) use self::holds::{Hold, HoldId, Holds};
 pub(crate) use self::item::{Item, SMALL_VALUE_BYTES};
 pub(crate) use self::key_changes::KeyChange;
 pub(crate) use self::live_bytes::LiveBytes;
@@ -207,6 +209,13 @@ impl Store {
         self.buckets[bucket_index].date_removals(applied);
     }
 
+    /// See [`Bucket::hold_hashes`].
+    pub(crate) fn forget_removed_hold_hashes(&mut self) {
+        if self.totals.collections > 0 {
+            self.buckets.iter_mut().for_each(Bucket::forget_removed_hold_hashes);
+        }
+    }
+
     /// Keeps a result until its splice is applied, or until [`Store::forget_finished`].
     pub(crate) fn keep_finished(&mut self, finished: Finished) {
         if let Some(index) = self.index_of_slot(finished.slot()) {
@@ -234,7 +243,10 @@ impl Store {
                     bucket.flush(drops);
                     bucket.note_removal(index);
                     // A bucket that waited for a value has skipped the clock entries in its line.
-                    bucket.change_tables(|tables| tables.expire(now));
+                    bucket.change_tables(|tables| {
+                        tables.expire(now);
+                        tables.holds.flush(|_| true);
+                    });
                 }
             });
         }
@@ -254,7 +266,10 @@ impl Store {
             if index > bucket.base.index {
                 bucket.flush_database(database, drops);
                 bucket.note_removal(index);
-                bucket.change_tables(|tables| tables.expire(clock.log));
+                bucket.change_tables(|tables| {
+                    tables.expire(clock.log);
+                    tables.holds.flush(|queue| Database::of_key(queue) == database);
+                });
             }
         });
     }

@@ -10,8 +10,9 @@ use crate::store::collection::{Collection, Editor, Garbage, Kind};
 use crate::store::item::Item;
 use crate::store::pair::{Pair, Value};
 
-/// The version of an item that stands for a staged transaction. No log entry has this index.
-const ITEM_VERSION: LogIndex = LogIndex::new(u64::MAX);
+/// The version of an item that is no key, but stands for a staged transaction or for the holds of a
+/// bucket. No log entry has this index.
+pub(super) const ITEM_VERSION: LogIndex = LogIndex::new(u64::MAX);
 /// Bytes of a row before its piece.
 const NUMBER_BYTES: usize = 4;
 
@@ -40,7 +41,7 @@ impl Staged {
         Self { index, outcome: None, rows: Collection::new(Kind::List) }
     }
 
-    /// Whether an item of a checkpoint or a snapshot stands for a staged transaction.
+    /// Whether an item of a checkpoint or a snapshot is no key, see [`ITEM_VERSION`].
     pub(crate) fn is_item(version: LogIndex) -> bool {
         version == ITEM_VERSION
     }

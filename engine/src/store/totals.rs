@@ -35,7 +35,7 @@ pub(crate) struct Totals {
     pub(crate) timed_hashes: usize,
     /// Strings above [`SHORT_BYTES`]. Without any, no key is looked at to estimate a reply.
     pub(crate) long: usize,
-    /// Bytes of sessions and transactions; they are a part of `memory`.
+    /// Bytes of [`Tables`](super::Tables); they are a part of `memory`.
     pub(crate) tables: usize,
     /// Bytes of staged transactions; they are a part of `memory`, and not of `tables`.
     pub(crate) staged: usize,

@@ -3,16 +3,16 @@
 use coracle_driver::testing::Cluster;
 use coracle_engine::testing::{addr, show};
 
-use crate::cross_shard::{A, A2, B, C, call, eval, multi, run};
-use crate::redelivery::{RETURN_STEPS, SECOND, Worker, cluster, fields};
+use crate::cross_shard::{A, A2, B, C, call, eval, multi, run, total};
+use crate::redelivery::{RETURN_STEPS, Worker, cluster, holds};
 
-/// Elements die at their third failure, and return ten times as fast as usual.
+/// Elements die at their third failure, and return several times as fast as usual.
 fn limited(mut cluster: Cluster, nodes: u32) -> Cluster {
     for node in 1..=nodes {
         let core = cluster.core_mut(addr(node, 0));
         core.set_redelivery(&[A, B]);
         core.set_delivery_limit(3);
-        core.hasten_redelivery();
+        core.set_look_period(10);
     }
     cluster
 }
@@ -24,7 +24,7 @@ fn fail(cluster: &mut Cluster, node: u32, pop: &str, workers: usize) -> [String;
         assert!(worker.call(cluster, pop).starts_with("[$c $"), "{pop}");
         worker.end(cluster, "reset");
     }
-    cluster.run(2 * SECOND);
+    cluster.run(RETURN_STEPS / 2);
     ["", "coracle:dead:bpbp:"].map(|prefix| call(cluster, 1, &format!("LLEN {prefix}{B}")))
 }
 
@@ -40,11 +40,11 @@ fn a_job_that_keeps_failing_dies_and_begins_anew_when_it_is_moved_back() {
             for want in [[":1", ":0"], [":1", ":0"], [":0", ":1"]] {
                 assert_eq!(fail(&mut cluster, node, pop, 1), want, "{pop} on node {node}");
             }
-            assert_eq!(fields(&mut cluster, B), ":0");
+            assert_eq!(holds(&mut cluster), 0);
             let back = format!("RPOPLPUSH coracle:dead:bpbp:{B} {B}");
             assert!(call(&mut cluster, 1, &back) == format!("${job}"));
         }
-        assert_eq!(cluster.core(addr(node, 0)).stats().redelivery.dead, 2);
+        assert_eq!(total(&cluster, |stats| stats.redelivery.dead), 2);
         cluster.assert_replicas_agree();
     }
 }
@@ -55,10 +55,7 @@ fn equal_jobs_do_not_add_up_their_failures_and_leave_no_count() {
     for _ in 0..3 {
         call(&mut cluster, 1, &format!("LPUSH {B}{}", " tick".repeat(5)));
         assert_eq!(fail(&mut cluster, 2, "BRPOP c 1", 5), [":5", ":0"]);
-        assert_eq!(fields(&mut cluster, B), ":1");
-        call(&mut cluster, 1, &format!("LPOP {B} 5"));
-        cluster.run(2 * SECOND);
-        assert_eq!(fields(&mut cluster, B), ":0");
+        Worker::on(1).call(&mut cluster, &format!("LPOP {B} 5"));
     }
 }
 
@@ -73,7 +70,7 @@ fn a_planned_stop_is_no_failed_delivery() {
         cluster.run(50);
         assert!(cluster.core_mut(addr(node, 0)).pause_blocking());
         worker.end(&mut cluster, "reset");
-        assert_eq!(fail(&mut cluster, 1, "BRPOP c 3", 1), want);
+        assert_eq!(fail(&mut cluster, 1, "BRPOP c 9", 1), want);
     }
 }
 
@@ -82,14 +79,15 @@ fn a_planned_stop_is_no_failed_delivery() {
 fn every_kind_of_deletion_removes_holds_and_counts_only_its_keys() {
     let many = format!("DEL {A} {B}{}", (0..9000).map(|n| format!(" k{n}")).collect::<String>());
     let cases = [
-        ("plain", format!("DEL {A}"), ":0", ":2"),
-        ("plain", format!("UNLINK {A2} {A} {A}"), ":0", ":2"),
-        ("plain", format!("DEL {A} coracle:held:ardp:{A}"), ":1", ":2"),
-        ("plain", format!("DEL {C} {B} {A}"), ":1", ":0"),
-        ("plain", many, ":1", ":0"),
-        ("multi", format!("LLEN {A};DEL {A}"), "[:0 :0]", ":2"),
-        ("multi", format!("DEL {B};DEL {A}"), "[:1 :0]", ":0"),
-        ("script", format!("DEL {A};UNLINK {B}"), "[:0 :1]", ":0"),
+        ("plain", format!("DEL {A}"), ":0", 1),
+        ("plain", format!("UNLINK {A2} {A} {A}"), ":0", 1),
+        ("plain", format!("DEL {C} {B} {A}"), ":1", 0),
+        ("plain", many, ":1", 0),
+        ("plain", "FLUSHDB".to_owned(), "+OK", 0),
+        ("plain", "FLUSHALL".to_owned(), "+OK", 0),
+        ("multi", format!("LLEN {A};DEL {A}"), "[:0 :0]", 1),
+        ("multi", format!("DEL {B};DEL {A}"), "[:1 :0]", 0),
+        ("script", format!("DEL {A};UNLINK {B}"), "[:0 :1]", 0),
     ];
     let mut cluster = cluster();
     for (node, (kind, lines, want, left)) in
@@ -103,9 +101,8 @@ fn every_kind_of_deletion_removes_holds_and_counts_only_its_keys() {
             "script" => eval(&cluster, lines, &[A], false),
             _ => crate::databases::command(&cluster, 0, lines),
         };
-        let got =
-            [run(&mut cluster, node, command), fields(&mut cluster, A), fields(&mut cluster, B)];
-        assert_eq!(got, [*want, ":0", *left], "{lines:.30} on node {node}");
+        let got = (run(&mut cluster, node, command), holds(&mut cluster));
+        assert_eq!((got.0.as_str(), got.1), (*want, *left), "{lines:.30} on node {node}");
     }
     cluster.assert_replicas_agree();
 }

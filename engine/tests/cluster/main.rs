@@ -35,6 +35,7 @@ mod guards;
 mod held_expiry;
 mod held_upgrade;
 mod hidden_fields;
+mod holds;
 mod hot_keys;
 mod incarnations;
 mod key_events;

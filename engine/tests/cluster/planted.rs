@@ -815,11 +815,15 @@ fn workers_and_slow_nodes_find_planted_bugs() {
         ),
         (Bug::AnyCloseAcknowledges, only_an_acknowledged_element_stays_away, "lost or repeated"),
         (
-            Bug::RemotePopHoldsNothing,
+            Bug::CoordinatorHoldsNothing,
             coordinated_pops_hold_the_elements_of_matching_queues,
             "not held",
         ),
-        (Bug::RequeueIgnoresCounter, a_renewal_stops_a_requeue_that_is_on_its_way, "is repeated"),
+        (
+            Bug::RequeueIgnoresCounter,
+            a_hold_in_a_hash_returns_to_a_worker_unless_it_is_renewed,
+            "is repeated",
+        ),
         (Bug::ReserveIgnoresSplice, producers_leave_memory_for_workers, "a worker is refused"),
         (Bug::SlowNodeLeads, a_slow_node_leads_nothing_until_it_has_recovered, "slow node leads"),
     ]);

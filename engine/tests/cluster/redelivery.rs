@@ -2,10 +2,12 @@
 //! the other means by which workers lose no job: the pause before a stop, and their memory.
 
 use coracle_driver::testing::Cluster;
+use coracle_engine::command::Command;
 use coracle_engine::testing::{addr, show};
-use coracle_engine::{DiskSpace, Input, ReadMode, Token, Via};
+use coracle_engine::{Delivery, DiskSpace, FeatureLevel, Input, ReadMode, Token, Via};
+use coracle_raft::GroupId;
 
-use crate::cross_shard::{A, B, C, call, cluster_of, multi, run, total};
+use crate::cross_shard::{A, B, C, call, cluster_at, multi, run, total};
 use crate::databases;
 use crate::two_phase::leader_of;
 
@@ -15,7 +17,11 @@ pub(super) const RETURN_STEPS: u64 = 13 * SECOND;
 
 /// Three nodes and the spare 4. `A` and `B` have redelivery, and `C` has none.
 pub(super) fn cluster() -> Cluster {
-    let mut cluster = cluster_of(3, 1);
+    cluster_with(FeatureLevel::NEWEST)
+}
+
+fn cluster_with(level: FeatureLevel) -> Cluster {
+    let mut cluster = cluster_at(level, 3, 1);
     cluster.add_spare(1);
     (1..=4).for_each(|node| cluster.core_mut(addr(node, 0)).set_redelivery(&["[bc]"]));
     cluster
@@ -34,14 +40,27 @@ impl Worker {
     }
 
     pub(super) fn send(&mut self, cluster: &mut Cluster, line: &str) -> Token {
-        let (at, command) = (addr(self.node, 0), databases::command(cluster, self.database, line));
+        self.submit(cluster, databases::command(cluster, self.database, line))
+    }
+
+    pub(super) fn submit(&mut self, cluster: &mut Cluster, mut command: Command) -> Token {
+        command.hold_elements();
+        let at = addr(self.node, 0);
         let tokens = cluster.submit_all(at, Via::Plain, ReadMode::Leader, self.last, vec![command]);
         *self.last.insert(tokens[0])
     }
 
     pub(super) fn call(&mut self, cluster: &mut Cluster, line: &str) -> String {
         let token = self.send(cluster, line);
-        show(&cluster.wait(token))
+        let reply = show(&cluster.wait(token));
+        self.tell(cluster, Delivery::Sent);
+        reply
+    }
+
+    /// Reports on all its replies.
+    pub(super) fn tell(&self, cluster: &mut Cluster, delivery: Delivery) {
+        let client = cluster.client_of(self.last.unwrap());
+        cluster.core_mut(addr(self.node, 0)).note_replies(client, delivery, &|_| true);
     }
 
     pub(super) fn end(self, cluster: &mut Cluster, how: &str) {
@@ -56,9 +75,11 @@ impl Worker {
     }
 }
 
-/// The number of fields, two for each hold.
-pub(super) fn fields(cluster: &mut Cluster, queue: &str) -> String {
-    call(cluster, 1, &format!("HLEN coracle:held:ardp:{queue}"))
+/// The holds that the leaders have, once releases have had their time.
+pub(super) fn holds(cluster: &mut Cluster) -> usize {
+    cluster.run(SECOND / 2);
+    let of_leader = |id| cluster.core(cluster.leader(id).unwrap()).stored_holds(GroupId::new(id));
+    (0..cluster.map().group_count()).map(of_leader).sum()
 }
 
 #[test]
@@ -86,7 +107,7 @@ pub(super) fn only_an_acknowledged_element_stays_away() {
     cluster.run(RETURN_STEPS);
     let returned = call(&mut cluster, 1, &format!("SORT {A}"));
     assert_eq!(returned, format!("[{}]", want.join(" ")), "jobs are lost or repeated");
-    assert_eq!(fields(&mut cluster, A), ":0");
+    assert_eq!(holds(&mut cluster), 0);
     cluster.assert_replicas_agree();
 }
 
@@ -131,7 +152,8 @@ fn a_hold_lasts_as_long_as_its_node_and_then_goes_to_the_far_end() {
         cluster.run(RETURN_STEPS);
         assert_eq!(second.call(&mut cluster, &format!("LRANGE {A} 0 -1")), "[$3 $1]", "{pop}");
         let counts = cluster.core(addr(2, 0)).stats().redelivery;
-        assert_eq!((counts.holds, counts.held, counts.requeued), (1, 1, 1));
+        assert_eq!((counts.holds, counts.held), (1, 1));
+        assert_eq!(total(&cluster, |stats| stats.redelivery.requeued), 1);
     }
 }
 
@@ -173,10 +195,10 @@ fn a_busy_worker_needs_one_entry_for_each_job() {
     let before = total(&cluster, |stats| stats.proposals);
     (0..20).for_each(|_| _ = worker.call(&mut cluster, &format!("BRPOP {A} {B} {C} 0")));
     assert!(total(&cluster, |stats| stats.proposals) - before <= 22);
-    assert_eq!(fields(&mut cluster, A), ":2");
+    assert_eq!(holds(&mut cluster), 1);
 }
 
-/// On node 4 the queue and its holds are too long to be fetched.
+/// On node 4 the queue is too long to be fetched.
 #[test]
 pub(super) fn coordinated_pops_hold_the_elements_of_matching_queues() {
     let (mut cluster, job) = (cluster(), "x".repeat(70_000));
@@ -184,52 +206,77 @@ pub(super) fn coordinated_pops_hold_the_elements_of_matching_queues() {
         let (mut worker, pop) = (Worker::on(node), format!("BLPOP {A} {B} {C} 0"));
         call(&mut cluster, 1, &format!("RPUSH {B} {job} {job}"));
         call(&mut cluster, 1, &format!("RPUSH {C} {job}"));
-        for (queue, want) in [(B, ":2"), (B, ":2"), (C, ":0")] {
+        for (queue, want) in [(B, 1), (B, 1), (C, 0)] {
             assert!(worker.call(&mut cluster, &pop) == format!("[${queue} ${job}]"));
-            cluster.run(50);
-            assert_eq!(fields(&mut cluster, B), want, "the job is not held on node {node}");
+            assert_eq!(holds(&mut cluster), want, "the job is not held on node {node}");
         }
-        assert_eq!(fields(&mut cluster, C), ":0");
     }
 }
 
-/// The renewal is written here, at each moment around the tenth read.
+/// Nodes of release 0.5.0 know no other form.
 #[test]
-pub(super) fn a_renewal_stops_a_requeue_that_is_on_its_way() {
-    let (mut cluster, key) = (cluster(), format!("coracle:held:ardp:{A}"));
-    let (leader, mut renewals) = (leader_of(&cluster, A), 0);
-    let is_sent = |count| move |it: &Cluster| it.core(addr(4, 0)).stats().forwarded > count;
-    for forwards in 9..13 {
-        Worker::on(4).call(&mut cluster, &format!("BLPOP {A} 0.01"));
-        call(&mut cluster, leader, &format!("HSET {key} L-1 job L-1:renewals {forwards}0"));
-        let before = cluster.core(addr(4, 0)).stats().forwarded;
-        cluster.run_until(RETURN_STEPS, is_sent(before + forwards));
-        let is_renewed =
-            call(&mut cluster, leader, &format!("HINCRBY {key} L-1:renewals 1")) != ":1";
-        cluster.run(50);
-        let is_back = call(&mut cluster, leader, &format!("LPOP {A}")) != "_";
-        assert_ne!(is_renewed, is_back, "a renewed job is repeated");
-        renewals += u32::from(is_renewed);
+fn during_an_upgrade_holds_are_hashes() {
+    let (mut cluster, job) = (cluster_with(FeatureLevel::OLDEST), "x".repeat(70_000));
+    let fields = |cluster: &mut Cluster| {
+        cluster.run(SECOND / 2);
+        call(cluster, 1, &format!("HLEN coracle:held:ardp:{B}"))
+    };
+    for (node, pop) in [(1, format!("BLPOP {B} 0")), (4, format!("BLPOP {A} {B} 0"))] {
+        let mut worker = Worker::on(node);
+        call(&mut cluster, 1, &format!("RPUSH {B} {job} {job}"));
+        for _ in 0..2 {
+            assert!(worker.call(&mut cluster, &pop) == format!("[${B} ${job}]"));
+            assert_eq!(fields(&mut cluster), ":2");
+        }
+        let mut next = Worker::on(node);
+        let token = next.send(&mut cluster, &pop);
+        cluster.run(RETURN_STEPS);
+        assert!(cluster.answer(token).is_none(), "it was not renewed");
+        worker.end(&mut cluster, "reset");
+        cluster.run(RETURN_STEPS);
+        assert!(show(&cluster.wait(token)) == format!("[${B} ${job}]"));
+        next.end(&mut cluster, "QUIT");
+        assert_eq!((fields(&mut cluster).as_str(), holds(&mut cluster)), (":0", 0));
     }
-    assert!((1..4).contains(&renewals), "both orders were tried");
 }
 
+/// The hash is as a restore leaves it. The renewal is on its way when the leader gives up.
 #[test]
-fn a_key_of_another_type_loses_nothing() {
-    let (mut cluster, mut worker) = (cluster(), Worker::on(4));
-    call(&mut cluster, 1, &format!("RPUSH {B} {}", "x".repeat(70_000)));
-    call(&mut cluster, 1, &format!("SET coracle:held:ardp:{B} text"));
-    for pop in [format!("BLPOP {B} 0"), format!("BLPOP {A} {B} 0")] {
-        assert!(worker.call(&mut cluster, &pop).starts_with("-WRONGTYPE"), "{pop}");
-    }
-    call(&mut cluster, 1, &format!("DEL coracle:held:ardp:{B}"));
-    assert!(worker.call(&mut cluster, &format!("BLPOP {B} 1")).starts_with("[$c $x"));
-    worker.end(&mut cluster, "reset");
-    call(&mut cluster, 1, &format!("SET {B} text"));
+pub(super) fn a_hold_in_a_hash_returns_to_a_worker_unless_it_is_renewed() {
+    let (mut cluster, key, pop) = (cluster(), "coracle:held:ardp:q", "BLPOP q 0");
+    let leader = leader_of(&cluster, "q");
+    let put = |it: &mut Cluster, n: u8| {
+        call(it, leader, &format!("HSET {key} L-{n} job L-{n}:renewals 0"))
+    };
+    put(&mut cluster, 0);
     cluster.run(RETURN_STEPS);
-    call(&mut cluster, 1, &format!("GETDEL {B}"));
+    assert_eq!(call(&mut cluster, leader, "LLEN q"), ":0");
+    assert_eq!(Worker::on(4).call(&mut cluster, pop), "[$q $job]");
+    put(&mut cluster, 1);
+    let token = Worker::on(4).send(&mut cluster, pop);
+    cluster.run(21 * SECOND / 2);
+    (1..=3).filter(|&it| it != leader).for_each(|node| cluster.freeze_disk(node, true));
+    let renewal = Worker::on(leader).send(&mut cluster, &format!("HINCRBY {key} L-1:renewals 1"));
+    let before = cluster.core(addr(leader, 0)).stats().proposals;
+    assert!(cluster.run_until(SECOND, |it| it.core(addr(leader, 0)).stats().proposals > before));
+    (1..=3).for_each(|node| cluster.freeze_disk(node, false));
+    assert_eq!(show(&cluster.wait(renewal)), ":1");
+    cluster.run(SECOND);
+    assert!(cluster.answer(token).is_none(), "a renewed job is repeated");
+}
+
+#[test]
+fn a_queue_of_another_type_leaves_its_job_to_the_dead_jobs() {
+    let (mut cluster, mut worker, dead) = (cluster(), Worker::on(4), "coracle:dead:bpbp:c");
+    call(&mut cluster, 1, &format!("RPUSH {B} job"));
+    assert_eq!(worker.call(&mut cluster, &format!("BLPOP {B} 1")), "[$c $job]");
+    worker.end(&mut cluster, "reset");
+    call(&mut cluster, 1, &format!("MSET {B} text {dead} text"));
+    cluster.run(RETURN_STEPS);
+    assert_eq!(holds(&mut cluster), 1);
+    call(&mut cluster, 1, &format!("DEL {dead}"));
     cluster.run(2 * SECOND);
-    assert_eq!(call(&mut cluster, 1, &format!("LLEN {B}")), ":1");
+    assert_eq!(call(&mut cluster, 1, &format!("LRANGE {dead} 0 -1")), "[$job]");
 }
 
 #[test]
@@ -261,7 +308,7 @@ fn a_paused_core_ends_its_tries_and_stores_acknowledgements() {
     assert!(!pause(&mut cluster), "an acknowledgement is under way");
     cluster.run(SECOND);
     assert!(pause(&mut cluster) && cluster.answer(second).is_none());
-    assert_eq!(fields(&mut cluster, A), ":0");
+    assert_eq!(holds(&mut cluster), 0);
     assert_eq!(call(&mut cluster, 4, &format!("LLEN {A}")), ":1");
 }
 

@@ -8,9 +8,11 @@
 use std::rc::Rc;
 
 use coracle_engine::{ClientId, Core, Token, Unblock, WallMillis};
+use coracle_ring::Ring;
 
 use super::blocking::Blocking;
 use super::commands::waiting::Waiting;
+use super::deliveries::{Deliveries, Socket};
 use super::input::Input;
 use super::large::{Finished, Large};
 use super::lifecycle::timeouts::Timeouts;
@@ -42,6 +44,7 @@ pub(super) struct Connection {
     /// The command that was read and has not begun.
     pub(super) waiting: Option<Waiting>,
     pub(super) blocking: Blocking,
+    pub(super) deliveries: Deliveries,
     /// The commands that have begun.
     pub(super) replies: ReplyQueue,
     pub(super) output: Output,
@@ -77,6 +80,7 @@ impl Connection {
             large: Large::default(),
             waiting: None,
             blocking: Blocking::default(),
+            deliveries: Deliveries::default(),
             replies: ReplyQueue::new(slot, first, limits),
             output: Output::default(),
             state,
@@ -143,6 +147,16 @@ impl Connection {
         {
             core.unblock(self.client(), Unblock::Disconnect);
         }
+    }
+
+    /// Its deliveries, with what they look at.
+    pub(super) fn deliveries_on<'a>(
+        &'a mut self,
+        ring: &'a Ring,
+        core: &'a mut Core,
+    ) -> (&'a mut Deliveries, Socket<'a>) {
+        let (client, output, transport) = (self.client(), &self.output, &self.transport);
+        (&mut self.deliveries, Socket { client, output, transport, ring, core })
     }
 
     /// Tells the engine which elements the last command cannot acknowledge.

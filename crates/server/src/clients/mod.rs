@@ -6,6 +6,7 @@ mod changes;
 mod commands;
 mod connection;
 mod context;
+mod deliveries;
 mod input;
 mod key_events;
 mod key_stats;
@@ -201,6 +202,10 @@ impl Clients {
             let (core, client) = (context.me.core.0, &connection.state.peer);
             tracing::debug!(target: "net", core, client, ?why, "client closed");
         }
+        if connection.deliveries.are_open() {
+            let (deliveries, socket) = connection.deliveries_on(ring, context.core);
+            deliveries.end(socket.output.is_sending(), socket);
+        }
         tracking::commands::end(&mut connection, context);
         self.memory.release(&mut connection);
         context.pubsub.forget(&mut connection);
@@ -293,11 +298,21 @@ impl Clients {
     }
 
     /// Handles a completed send.
-    pub(crate) fn sent(&mut self, index: usize, chunks: Vec<Chunk>, ring: &mut Ring, core: &Core) {
+    pub(crate) fn sent(
+        &mut self,
+        index: usize,
+        chunks: Vec<Chunk>,
+        ring: &mut Ring,
+        core: &mut Core,
+    ) {
         if let Some(connection) = self.table.get_mut(index) {
             connection.timeouts.end_send();
             let Some(output) = connection.transport.sent(chunks, ring) else { return };
             connection.output.sent(output);
+            if connection.deliveries.are_open() {
+                let (deliveries, socket) = connection.deliveries_on(ring, core);
+                deliveries.note_sent(socket);
+            }
             if connection.is_idle() && !self.memory.is_short() {
                 return self.memory.recount(connection, core);
             }
@@ -408,9 +423,10 @@ impl Clients {
             let is_done = connection.life.is_closing() && connection.is_drained();
             let may_be_reset =
                 || !connection.life.is_half_closed() && connection.transport.unsent_bytes(ring) > 0;
+            let is_in_doubt = connection.deliveries.are_in_doubt();
             if connection.output.is_slow_subscriber() {
                 self.close_slow_subscriber(index, ring, context);
-            } else if is_done && !connection.life.is_draining() && !may_be_reset() {
+            } else if is_done && !connection.life.is_draining() && !may_be_reset() && !is_in_doubt {
                 self.close(index, ring, context);
             } else if is_done {
                 self.draining.begin(index, connection, ring);

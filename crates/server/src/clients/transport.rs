@@ -6,7 +6,7 @@ use std::net::Shutdown;
 use coracle_ring::{Chunk, Ring, SocketId};
 use socket2::SockRef;
 
-use crate::tls::{Channel, Sent};
+use crate::tls::{Channel, STEP_BYTES, Sent};
 
 /// Flow control: how much the ring may receive from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,22 @@ impl Transport {
     /// Bytes that the socket has not transmitted.
     pub(super) fn unsent_bytes(&self, ring: &Ring) -> usize {
         ring.unsent_bytes(self.socket)
+    }
+
+    /// Bytes that the client's side has not acknowledged.
+    pub(super) fn unacknowledged_bytes(&self, ring: &Ring) -> usize {
+        ring.unacknowledged_bytes(self.socket)
+    }
+
+    /// Whether the connection has ended in both directions.
+    pub(super) fn is_reset(&self, ring: &Ring) -> bool {
+        ring.socket_fd(self.socket).is_some_and(|it| SockRef::from(&it).peer_addr().is_err())
+    }
+
+    /// Whether the kernel has taken a part of an output of so many bytes, given the bytes that it
+    /// has taken of the ring's last send.
+    pub(super) const fn has_sent_part(&self, output_bytes: usize, taken_bytes: usize) -> bool {
+        taken_bytes > 0 || (self.is_encrypted() && output_bytes > STEP_BYTES)
     }
 
     /// The memory of the encryption.

@@ -274,16 +274,21 @@ impl EventLoop {
                 (Kind::Client, index) => self.clients.ended(index, result.is_ok(), &mut self.core),
                 _ => self.peer_ended(socket, key),
             },
-            Event::SendFailed { socket, key, chunks, .. } => match split(key) {
+            Event::SendFailed { socket, key, bytes, chunks, .. } => match split(key) {
                 (Kind::Client, index) => {
-                    self.clients.send_failed(index, chunks, &mut self.ring, &mut self.core);
+                    self.clients.send_failed(
+                        index,
+                        (bytes, chunks),
+                        &mut self.ring,
+                        &mut self.core,
+                    );
                 }
                 _ => self.peer_ended(socket, key),
             },
             Event::Sent { socket, key, chunks, .. } => match split(key) {
                 (Kind::Client, index) => {
                     self.trace.sent(index);
-                    self.clients.sent(index, chunks, &mut self.ring, &self.core);
+                    self.clients.sent(index, chunks, &mut self.ring, &mut self.core);
                 }
                 (Kind::PeerOut, index) => self.peers.sent(index, socket, chunks, &mut self.ring),
                 // The ring sends only refusals there.

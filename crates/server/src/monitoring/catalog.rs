@@ -158,16 +158,14 @@ const OF_CORES: &[(&str, &str, Number)] = &[
         "Times that such a leader has returned all commands, to be executed here.",
         |c| c.stats.delegations_returned,
     ),
-    ("coracle_holds", "Popped elements that clients have not acknowledged yet.", |c| {
+    ("coracle_holds", "Delivered jobs that wait for the next pop of their worker.", |c| {
         c.stats.redelivery.holds
     }),
-    ("coracle_elements_held_total", "Elements that were popped with redelivery.", |c| {
-        c.stats.redelivery.held
-    }),
+    ("coracle_elements_held_total", "Jobs that have had such a hold.", |c| c.stats.redelivery.held),
     ("coracle_elements_requeued_total", "Held elements that went back to their queues.", |c| {
         c.stats.redelivery.requeued
     }),
-    ("coracle_elements_dead_total", "Held elements that went to lists of dead jobs.", |c| {
+    ("coracle_elements_dead_total", "Held elements that went to the dead jobs.", |c| {
         c.stats.redelivery.dead
     }),
     ("coracle_clients", "Open client connections.", |c| c.connections),

@@ -10,7 +10,7 @@ use socket2::SockRef;
 
 /// Plain text that is encrypted for one send of the ring. It bounds both the time that a connection
 /// takes of a turn, and the memory of its records.
-const STEP_BYTES: usize = 512 << 10;
+pub(crate) const STEP_BYTES: usize = 512 << 10;
 /// Chunks below this size are joined before they are encrypted, because each record costs a header,
 /// a tag and an allocation.
 const RECORD_BYTES: usize = 16 << 10;

@@ -7,7 +7,7 @@ mod channel;
 mod handshakes;
 mod stats;
 
-pub(crate) use self::channel::{Channel, Sent, send_at_once};
+pub(crate) use self::channel::{Channel, STEP_BYTES, Sent, send_at_once};
 pub(crate) use self::handshakes::{
     Arrival, Handshaker, Handshakes, NO_TLS, Port, accept, accept_for_admin,
 };

@@ -10,9 +10,9 @@ pub(crate) const PATTERN: &str = "xjobs:*";
 pub(super) const QUEUES: [&str; 2] = ["xjobs:a", "xjobs:b"];
 /// The setting `redeliver_limit`. It is low, so that faults alone make dead jobs.
 pub(crate) const DELIVERY_LIMIT: u32 = 2;
-/// Before the name of a queue, they name its holds and its dead jobs.
+/// Before the name of a queue, they name its holds in a hash and its dead jobs.
 pub(super) const HELD: &str = "coracle:held:ardp:";
-pub(super) const DEAD: &str = "coracle:dead:bpbp:";
+pub(crate) const DEAD: &str = "coracle:dead:bpbp:";
 
 #[derive(Default)]
 pub(crate) struct Jobs {

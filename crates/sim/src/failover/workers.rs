@@ -5,7 +5,7 @@
 //! its pops, and an operator returns dead jobs to their queues.
 
 use coracle_engine::command::decode;
-use coracle_engine::{Core, Effects, Input, ReadMode, Reply, Request, Token, Via};
+use coracle_engine::{Core, Delivery, Effects, Input, ReadMode, Reply, Request, Token, Via};
 
 use super::jobs::{Actor, DEAD, HELD, QUEUES, Sent};
 use crate::event::Step;
@@ -90,18 +90,24 @@ impl World {
     }
 
     fn has_jobs_left(&self) -> bool {
-        let mut keys =
+        let keys =
             QUEUES.iter().flat_map(|it| ["", HELD, DEAD].map(|prefix| format!("{prefix}{it}")));
-        keys.any(|key| {
+        self.has_keys_or_holds(&keys.collect::<Vec<_>>())
+    }
+
+    /// Whether a replica has one of these keys, or any hold in the shard of one.
+    pub(crate) fn has_keys_or_holds(&self, keys: &[String]) -> bool {
+        keys.iter().any(|key| {
             let group = self.group_of(key.as_bytes());
             let members = self.members(group).into_iter().filter(|&it| self.is_whole(it));
-            let mut cores = members.filter_map(|node| self.core_with(node, group));
-            cores.any(|core: &Core| core.version_of(group, key.as_bytes()).is_some())
+            members.filter_map(|node| self.core_with(node, group)).any(|core: &Core| {
+                core.version_of(group, key.as_bytes()).is_some() || core.stored_holds(group) > 0
+            })
         })
     }
 
     fn next_action(&mut self, index: usize, actor: &mut Actor) -> Result<Action, Failure> {
-        let Some((_, sent)) = actor.sent else {
+        let Some((token, sent)) = actor.sent else {
             self.jobs.last_number += 1;
             return Ok(match index < PRODUCERS {
                 true if self.rng.chance(0.6) => Action::Wait,
@@ -114,6 +120,7 @@ impl World {
         };
         let Some(reply) = actor.reply.take() else { return Ok(Action::Wait) };
         actor.sent = None;
+        self.running_core(actor.host).note_replies(actor.client, Delivery::Sent, &|it| it <= token);
         Ok(match (sent, &reply) {
             (_, Reply::Error(text)) if !text.starts_with("ERR") => Action::Close,
             (Sent::Push(job), Reply::Integer(_)) => {
@@ -190,7 +197,8 @@ impl World {
                     Sent::Heartbeat(_) | Sent::Record(_) => "INCR xworkers".to_owned(),
                 };
                 let words: Vec<_> = line.split(' ').map(str::as_bytes).collect();
-                let command = decode(&words, at).expect("it is valid");
+                let mut command = decode(&words, at).expect("it is valid");
+                command.hold_elements();
                 let (token, via, read_mode) = (host.token(), Via::Plain, ReadMode::Leader);
                 let request = Request { client, token, via, read_mode, at, command };
                 host.core.as_mut()?.handle(Input::Request(request));

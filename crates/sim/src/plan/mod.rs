@@ -17,6 +17,7 @@ mod draw_fields;
 mod draw_full_disks;
 mod draw_limits;
 mod draw_pipelines;
+mod draw_pops;
 mod draw_restores;
 mod draw_scripts;
 mod draw_sessions;
@@ -213,6 +214,8 @@ pub struct Plan {
     pub has_colocation: bool,
     /// Workers pop jobs with redelivery.
     pub has_redelivery: bool,
+    /// Clients pop with default settings.
+    pub has_pops: bool,
     /// Cores follow key events.
     pub has_events: bool,
     /// Clients take a few keys across tiny limits together.
@@ -426,6 +429,7 @@ impl Plan {
             has_colocation: false,
             has_walks: false,
             has_redelivery: false,
+            has_pops: false,
             has_events: false,
             has_growing_keys: false,
             has_restores: false,
@@ -522,6 +526,7 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_walks { "; walking scripts" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
+        f.write_str(if self.has_pops { "; pops" } else { "" })?;
         f.write_str(if self.has_events { "; key events" } else { "" })?;
         if !self.spare_cores.is_empty() {
             write!(f, "; spares with {:?} cores", self.spare_cores)?;

@@ -89,6 +89,9 @@ pub enum Profile {
     /// As `transaction-moves` or `collection-moves`, half of the runs without faults. Clients mix
     /// listings, flushes, expiring fields, waiting scripts and large commands, and none may hang.
     Waits,
+    /// One of the profiles with faults, chosen per seed, and clients pop in every way, with default
+    /// settings. No element may be lost.
+    Pops,
 }
 
 impl Profile {

@@ -36,14 +36,12 @@ impl Core {
     }
 
     /// Keeps blocking commands from taking anything more, because their clients are about to leave.
-    /// They go on waiting. Returns whether none has a try under way, and all acknowledgements of
-    /// held elements are stored. The other holds will not count as failed deliveries.
+    /// They go on waiting. Returns whether none has a try under way, and all releases of holds are
+    /// stored. The holds with redelivery will not count as failed deliveries.
     pub fn pause_blocking(&mut self) -> bool {
-        self.excuse_holds();
-        let Blocking { is_paused, waiters, holds, .. } = &mut self.blocking;
-        *is_paused = true;
+        self.blocking.is_paused = true;
         let may_take = |it: &Waiter| matches!(it.state, State::Trying(kind) if kind != Try::Probe);
-        !waiters.values().any(may_take) && !holds.has_unstored()
+        self.store_holds() && !self.blocking.waiters.values().any(may_take)
     }
 
     /// Ends [`Core::pause_blocking`].
@@ -59,18 +57,14 @@ impl Core {
         {
             return self.ctx.answer(task, refusal);
         }
-        let mut waiter = Waiter::new(&self.ctx, client, task);
-        let refusal = self.blocking_refusal(task, waiter.bytes);
-        if let Some(refusal) = refusal.or_else(|| self.hold_refusal(&waiter)) {
-            if waiter.command.is_pop() {
-                // Its holds may be what fills the core.
-                self.acknowledge(client.client);
-            }
-            return self.ctx.answer(task, refusal);
+        let waiter = Waiter::new(&self.ctx, client, task);
+        // First, because the holds of its client may be what fills the core.
+        let refusal = waiter.command.is_pop().then(|| self.begin_blocking_pop(client.client));
+        if let Some(it) = refusal.flatten().or_else(|| self.blocking_refusal(task, waiter.bytes)) {
+            return self.ctx.answer(task, it);
         }
         self.blocking.last_id += 1;
         let id = self.blocking.last_id;
-        self.protect(id, &mut waiter);
         let blocking = &mut self.blocking;
         let has_elders = waiter.command.is_pop()
             && waiter.wants.iter().any(|want| blocking.lines.oldest(want).is_some());
@@ -95,8 +89,8 @@ impl Core {
             return Some(cross_slot());
         }
         let limit = memory::blocked_bytes_max(ctx);
-        let Blocking { lines, holds, .. } = &self.blocking;
-        (self.blocking.bytes + lines.polled_bytes() + holds.bytes + bytes > limit).then(|| {
+        let used = self.blocking.bytes + self.blocking.lines.polled_bytes() + self.holds.bytes();
+        (used + bytes > limit).then(|| {
             ctx.counters.refused_overload += 1;
             request::limit(format!(
                 "OOM the blocked commands of this core would take more than {limit} bytes; block \
@@ -126,7 +120,8 @@ impl Core {
             return self.pause(id, State::Resting);
         }
         let waiter = self.blocking.waiter(id);
-        let task = waiter.task(&self.ctx, id, kind);
+        let kind = if waiter.undo.is_some() { Try::Undo } else { kind };
+        let mut task = waiter.task(&self.ctx, id, kind);
         let bytes = self.ctx.reply_bytes(&task.command).max(waiter.refused_bytes);
         if self.ctx.out.room.is_long(bytes) && !waiter.has_room {
             self.ctx.out.room.request(&waiter.client, bytes);
@@ -136,11 +131,20 @@ impl Core {
             return self.blocking.set_state(id, State::Gated { kind, until });
         }
         self.blocking.set_state(id, State::Trying(kind));
+        self.hold_if_wanted(id, kind, &mut task);
         let is_large = task.command.size() == Size::Large;
         if is_large || self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
             self.coordinate(&task);
         } else {
             self.route(task);
+        }
+    }
+
+    fn hold_if_wanted(&mut self, id: u64, kind: Try, task: &mut Task) {
+        let Waiter { client, ref command, .. } = *self.blocking.waiter(id);
+        if command.is_held() && !matches!(kind, Try::Probe | Try::Undo) {
+            let caller = command.caller();
+            self.hold_try(&client, caller, &mut task.command);
         }
     }
 
@@ -158,14 +162,22 @@ impl Core {
     pub(in crate::core) fn try_answered(&mut self, id: u64, outcome: TaskOutcome) {
         let Some(waiter) = self.blocking.waiters.get_mut(&id) else { return };
         if let (TaskOutcome::Large, State::Trying(kind)) = (&outcome, waiter.state) {
-            let task = waiter.task(&self.ctx, id, kind);
+            let mut task = waiter.task(&self.ctx, id, kind);
+            self.hold_if_wanted(id, kind, &mut task);
             return self.coordinate(&task);
         }
-        self.note_try(id, &outcome);
-        let waiter = self.blocking.waiter(id);
         let was_blocked = waiter.has_found_nothing;
         let was_early = waiter.is_early;
-        let verdict = waiter.judge(outcome);
+        let mut verdict = waiter.judge(outcome);
+        let client = waiter.client;
+        if waiter.command.is_held()
+            && !matches!(verdict, Verdict::Answer(_))
+            && let Some(number) = self.end_try(&client, matches!(verdict, Verdict::Unknown(_)))
+        {
+            self.blocking.waiter(id).begin_undo(number, self.ctx.clocks.boot_ms());
+            verdict = Verdict::Next(Try::Undo);
+        }
+        let waiter = self.blocking.waiter(id);
         if was_early && matches!(verdict, Verdict::Sleep) && planted(Bug::EarlyTryNotRearmed) {
             waiter.woken_by = None;
         }
@@ -235,7 +247,8 @@ impl Core {
     }
 
     fn is_timed_out(&mut self, id: u64) -> bool {
-        let Waiter { client, until_ms, .. } = *self.blocking.waiter(id);
+        let Waiter { client, until_ms, ref undo, .. } = *self.blocking.waiter(id);
+        let until_ms = until_ms.map(|it| undo.as_ref().map_or(it, |undo| it.max(undo.until_ms)));
         until_ms.is_some_and(|until| until <= self.ctx.clocks.boot_ms())
             || self.pipelines.of(client.client).unblock == Some(Unblock::Timeout)
     }
@@ -264,9 +277,8 @@ impl Core {
         }
     }
 
-    /// Drops the waiter and the holds of a closed connection.
+    /// Drops the waiter of a closed connection.
     pub(in crate::core) fn forget_waiter(&mut self, client: ClientId) {
-        self.blocking.holds.abandon(client);
         let Some(&id) = self.blocking.by_client.get(&client) else { return };
         if matches!(self.blocking.waiter(id).state, State::Trying(_)) {
             self.withdraw_try(id);
@@ -283,12 +295,11 @@ impl Core {
         self.parked.len() < before
     }
 
-    /// Sends the polls that lines need, and the requests about holds.
+    /// Sends the polls that lines need.
     pub(in crate::core) fn send_for_waiters(&mut self) {
         if !self.blocking.has_unsent() {
             return;
         }
-        self.send_hold_requests();
         let at = self.ctx.own_wall();
         for id in self.blocking.lines.open_polls(&self.ctx.config.map) {
             let command = poll(self.blocking.lines.wants_of(id), at);
@@ -334,7 +345,6 @@ impl Core {
     pub(in crate::core) fn tick_blocking(&mut self) {
         leader::expire_polls(&mut self.ctx);
         self.blocking.lines.tick();
-        self.tick_holds();
         let (tick, now_ms) = (self.ctx.ticks, self.ctx.clocks.boot_ms());
         while let Some((_, id)) = self.blocking.woken.pop_front_if(|it| it.0 <= tick) {
             self.blocking.release_line(id);
@@ -355,6 +365,9 @@ impl Core {
                     if tick < until || !self.end_if_due(id) {
                         self.blocking.unsettled.push(id);
                     }
+                }
+                Some((State::Resting, true)) if self.blocking.waiters[&id].undo.is_some() => {
+                    self.try_waiter(id, Try::Undo);
                 }
                 Some((State::Resting, true)) => self.sleep(id),
                 Some((_, false)) => self.start_trying(id),

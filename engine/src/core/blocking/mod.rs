@@ -10,20 +10,15 @@
 //! | `waiter` | the tries of one command |
 //! | `lines` | who sleeps for which key, and the polls for them |
 //! | `leader` | the other end of a poll |
-//! | `redelivery` | which pops hold their elements, and what acknowledges those |
-//! | `holds` | their renewals, and the return of those that are not renewed |
 
-mod holds;
 pub(super) mod leader;
 mod lifecycle;
 mod lines;
-mod redelivery;
 mod waiter;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use self::holds::Holds;
 use self::lines::Lines;
 use self::waiter::{State, Waiter};
 use crate::request::ClientCommand;
@@ -37,7 +32,6 @@ pub(super) struct Blocking {
     /// A client has one at most: its later commands wait.
     by_client: BTreeMap<ClientId, u64>,
     lines: Lines,
-    pub(super) holds: Holds,
     /// See [`crate::Core::pause_blocking`].
     is_paused: bool,
     /// The boot clock at each timeout, and the waiter.
@@ -68,7 +62,7 @@ impl Blocking {
     }
 
     pub(super) const fn has_unsent(&self) -> bool {
-        self.lines.has_due() || self.holds.has_unsent()
+        self.lines.has_due()
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -110,7 +104,6 @@ impl Blocking {
         self.timeouts.remove(&(waiter.until_ms.unwrap_or(0), id));
         self.blocked -= usize::from(waiter.has_found_nothing);
         self.bytes -= waiter.bytes;
-        waiter.protection.iter().flat_map(|it| &it.queues).for_each(|it| self.holds.unwatch(it));
         waiter.client
     }
 }

@@ -1,15 +1,12 @@
 //! One blocked command: which try it makes, and what the result of a try means.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::ops::Range;
 
 use coracle_raft::BatchSeq;
 
 use crate::command::Command;
 use crate::command::blocking::BlockingCommand;
-use crate::command::holds::{HoldId, pop_and_hold};
 use crate::command::poll::Want;
-use crate::core::blocking::holds::Hold;
 use crate::core::blocking::lines::{LINE_BYTES, want_bytes};
 use crate::core::context::Context;
 use crate::planted::{Bug, planted};
@@ -19,6 +16,8 @@ use crate::{ReadMode, Reply, Via, WallMillis};
 
 /// A pop on more keys is *wide*, if they are in several buckets.
 const NARROW_KEYS_MAX: usize = 16;
+/// The time for which a pop waits for the outcome of a try, however short its timeout is.
+const UNDO_MS: u64 = 30_000;
 
 /// A non-blocking command on behalf of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +29,8 @@ pub(super) enum Try {
     OneKey(usize),
     /// The command on all its keys at once.
     Whole,
+    /// The next step of its [`Undo`].
+    Undo,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,16 +59,15 @@ pub(super) enum Verdict {
     Rest(TaskOutcome),
 }
 
-/// What a pop needs to hold its element for redelivery.
+/// Puts back what a try with an unknown outcome may have taken, for the next one to take.
 #[derive(Debug)]
-pub(super) struct Protection {
-    pub(super) id: HoldId,
-    /// Further flags of its tries.
-    pub(super) flags: u8,
-    /// Those of its keys that have redelivery.
-    pub(super) queues: BTreeSet<Arc<[u8]>>,
-    /// The client's last hold, which the first try ends if it takes from the same queue.
-    pub(super) acknowledged: Option<Hold>,
+pub(super) struct Undo {
+    /// That of its hold.
+    number: u64,
+    /// Those of the keys that are left.
+    positions: Range<usize>,
+    /// By the boot clock.
+    pub(super) until_ms: u64,
 }
 
 #[derive(Debug)]
@@ -76,7 +76,7 @@ pub(super) struct Waiter {
     pub(super) command: BlockingCommand,
     pub(super) wants: Vec<Want>,
     pub(super) state: State,
-    pub(super) protection: Option<Box<Protection>>,
+    pub(super) undo: Option<Box<Undo>>,
     /// A try has found all keys empty at once, so null is a linearizable answer.
     pub(super) has_found_nothing: bool,
     /// The line that waits for its try.
@@ -119,7 +119,7 @@ impl Waiter {
             command,
             wants,
             state: State::Resting,
-            protection: None,
+            undo: None,
             has_found_nothing: false,
             has_room: false,
             refused_bytes: 0,
@@ -155,7 +155,7 @@ impl Waiter {
     /// The keys that a try of a wide pop gives to the coordinator; 0 for any other try.
     pub(super) const fn wide_keys(&self, kind: Try) -> usize {
         let is_wide = self.is_scattered && self.wants.len() > NARROW_KEYS_MAX;
-        if is_wide && !matches!(kind, Try::OneKey(_)) { self.wants.len() } else { 0 }
+        if is_wide && !matches!(kind, Try::OneKey(_) | Try::Undo) { self.wants.len() } else { 0 }
     }
 
     pub(super) fn task(&self, ctx: &Context, id: u64, kind: Try) -> Task {
@@ -164,12 +164,12 @@ impl Waiter {
             Try::Probe => self.command.probe(at),
             Try::OneKey(position) => self.command.on_one_key(position, at),
             Try::Whole => self.command.whole(at),
+            Try::Undo => {
+                let undo = self.undo.as_ref().expect("it has steps left");
+                self.command.undo(undo.number, undo.positions.start, at)
+            }
         };
-        if let Some(it) = self.protection.as_ref().filter(|_| kind != Try::Probe) {
-            let ids = [&*it.id, it.acknowledged.as_ref().map_or(&[][..], |hold| &hold.id)];
-            command = pop_and_hold(&command.view(), ids, it.flags, |key| it.queues.contains(key));
-        }
-        if self.writer != 0 {
+        if self.writer != 0 && kind != Try::Undo {
             command.set_writer(self.writer);
         }
         let task = Task::new(Origin::Waiter(id), command, at, ctx.deadline());
@@ -179,7 +179,9 @@ impl Waiter {
     /// Takes the result of the try that is under way.
     pub(super) fn judge(&mut self, outcome: TaskOutcome) -> Verdict {
         let State::Trying(kind) = self.state else { unreachable!("a try is answered once") };
-        if kind != Try::Probe {
+        if kind == Try::Undo {
+            return self.judge_undo(outcome);
+        } else if kind != Try::Probe {
             self.refused_bytes =
                 if let TaskOutcome::NeedsRoom(bytes) = outcome { bytes } else { 0 };
         }
@@ -209,5 +211,23 @@ impl Waiter {
             (self.has_found_nothing, self.wants) = (true, self.command.wants());
         }
         Verdict::Sleep
+    }
+
+    /// Has it undo its last try, whose hold would have this number, before it makes another.
+    pub(super) fn begin_undo(&mut self, number: u64, now_ms: u64) {
+        let positions = match self.state {
+            State::Trying(Try::OneKey(position)) => position..position + 1,
+            _ => 0..self.wants.len(),
+        };
+        self.undo = Some(Box::new(Undo { number, positions, until_ms: now_ms + UNDO_MS }));
+    }
+
+    fn judge_undo(&mut self, outcome: TaskOutcome) -> Verdict {
+        if outcome.kind().is_some_and(|kind| kind != ErrorKind::Refused) {
+            return Verdict::Rest(outcome);
+        }
+        // Whatever is left after a refusal, the leader returns.
+        self.undo.take_if(|undo| undo.positions.next().is_none() || undo.positions.is_empty());
+        Verdict::Next(self.try_for(0))
     }
 }

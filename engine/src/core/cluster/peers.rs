@@ -114,6 +114,7 @@ impl Core {
         ctx.clocks.adopt(&map);
         ctx.groups.are_eager = ctx.eager.review(&map, addr);
         ctx.config.map = map;
+        ctx.update_hold_policy();
         for addr in gone {
             let link = self.ctx.peers.link(addr).copied().filter(|link| link.up);
             self.peer_lost(addr);

@@ -170,6 +170,8 @@ impl Core {
                 self.retired_term_ends.answer(ctx, from, group, term);
             }
             Some(Control::TermEnd { group, end }) => deposed::on_term_end(ctx, group, end),
+            Some(Control::VerdictsWanted(holds)) => self.judge_holds(from, holds),
+            Some(Control::Verdicts(holds)) => self.take_verdicts(from, &holds),
             Some(Control::LastBackup { unix_ms }) => self.controller.last_backup_ms = Some(unix_ms),
             Some(Control::Memory(level)) => memory::note_memory(ctx, from, level),
             Some(Control::ConditionWanted { sent_ms, finds_slow }) => {

@@ -9,6 +9,7 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 use crate::core::control::report::Report;
+use crate::core::control::verdict::{self, Judged};
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
 use crate::group::proposals::term_ends::TermEnd;
@@ -78,6 +79,10 @@ pub(in crate::core) enum Control {
     },
     Failover(Report),
     Consent(UpgradeConsent),
+    /// A leader asks a core about the holds of its clients.
+    VerdictsWanted(Vec<Judged>),
+    /// The answer, without the holds that are to be kept.
+    Verdicts(Vec<Judged>),
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -136,6 +141,8 @@ impl Control {
                     [it.has_replicas, it.is_busy, it.is_slow, it.is_replaying].map(u64::from);
                 (12, [*sent_ms, it.write_ms].into_iter().chain(flags).collect())
             }
+            Self::VerdictsWanted(holds) => (30, verdict::encode(holds)),
+            Self::Verdicts(holds) => (31, verdict::encode(holds)),
             Self::Failover(report) => (15, report.encode()),
             Self::Consent(consent) => (18, vec![*consent as u64]),
             Self::DocumentVersion(document, version) => (kinds(*document)[0], vec![*version]),
@@ -209,6 +216,8 @@ impl Control {
                     Condition { write_ms, has_replicas, is_busy, is_slow, is_replaying };
                 Self::Condition { sent_ms, condition }
             }
+            (30, words) => Self::VerdictsWanted(verdict::parse(words)?),
+            (31, words) => Self::Verdicts(verdict::parse(words)?),
             (15, words) => Self::Failover(Report::parse(words)?),
             (18, &[code]) => Self::Consent(*CONSENTS.get(usize::try_from(code).ok()?)?),
             _ => return None,
@@ -240,10 +249,14 @@ mod tests {
         let last = LogPosition { term: Term::new(2), index: membership };
         let end = TermEnd { last, next: Term::new(3), known_in: Term::new(4) };
         let stored = StoredDocument { version: 6, bytes: [1].into() };
+        let slot = crate::SlotId::of_key(b"q");
+        let judged = Judged { slot, number: u64::MAX, verdict: verdict::Verdict::Unsent };
         let messages = [
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
+            Control::VerdictsWanted(vec![judged]),
+            Control::Verdicts(vec![judged; 2]),
             Control::Failover(Report::default()),
             Control::Memory(MemoryLevel::Low),
             Control::ConditionWanted { sent_ms: 3, finds_slow: true },

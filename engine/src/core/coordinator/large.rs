@@ -49,7 +49,7 @@ impl Attempt {
             node: ctx.config.addr.node,
             has_notifications: ctx.has_notifications,
             splits_strings: ctx.memory_reports.splits_strings,
-            protected: ctx.protected.clone(),
+            hold_policy: ctx.hold_policy.clone(),
             wall: ctx.clocks.wall().max(command.task.at.0),
             room_bytes: work.queues.turn.room_bytes(ctx).0,
             locks_all: command.locks_all,

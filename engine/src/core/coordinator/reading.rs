@@ -320,7 +320,7 @@ impl Attempt {
             waiting: (has_script && !reading.is_short).then(waiting),
         };
         let workspace =
-            Workspace::new(setting, ctx.protected.clone(), mem::take(&mut reading.known));
+            Workspace::new(setting, ctx.hold_policy.clone(), mem::take(&mut reading.known));
         let member = |it: &Queued| Member {
             command: it.task.command.clone(),
             listings: it.listings.clone(),

@@ -171,7 +171,10 @@ impl Core {
                     self.reply_to_client(&id, failure, effects);
                 }
             }
-            Output::Keyless(token, _) => effects.replies.push((token, unconfirmed().into_reply())),
+            Output::Keyless(token, _) => {
+                self.lose_reply(token);
+                effects.replies.push((token, unconfirmed().into_reply()));
+            }
             Output::Publication(..) => {}
             Output::Write(task) => self.ctx.answer(&task, TaskOutcome::given_up()),
         }

@@ -194,7 +194,8 @@ impl Core {
 
 /// Whether a command may be executed twice. A client id that nobody gets is merely skipped.
 fn is_repeatable(command: &Command) -> bool {
-    command.access() == Access::Read || matches!(command.op(), Op::Resolve | Op::NewClient)
+    command.access() == Access::Read
+        || matches!(command.op(), Op::Resolve | Op::Release | Op::NewClient)
 }
 
 /// Whether a coordinator can go on after an unknown outcome of this command.

@@ -196,7 +196,7 @@ impl Core {
         {
             return None;
         }
-        if view.op == Op::Backup {
+        if matches!(view.op, Op::Backup | Op::Release) {
             return admission::version_refusal(&self.ctx, command);
         }
         if view.op.is_two_phase() || view.op == Op::Fetch {
@@ -205,7 +205,10 @@ impl Core {
             // This core has sorted the keys of its own attempts by their shards.
             let is_own = matches!(task.origin, Origin::Coordinated { .. });
             let is_sound = is_own || view.keys().all(|key| !is_too_long(key) && fits(key));
-            return (!is_sound).then(|| Reply::error("ERR malformed command").into());
+            return match is_sound {
+                true => admission::version_refusal(&self.ctx, command),
+                false => Some(Reply::error("ERR malformed command").into()),
+            };
         }
         let Some(first) = view.first_key() else {
             return Some(Reply::error("ERR the command has no key").into());

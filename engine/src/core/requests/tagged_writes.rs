@@ -190,6 +190,6 @@ fn needs_tag(command: &Command) -> bool {
     let op = command.op();
     op.access() == Access::Write
         && (op == Op::Apply || !op.is_two_phase())
-        && op != Op::Resolve
+        && !matches!(op, Op::Resolve | Op::Release)
         && command.slot() != SlotId::CONTROLLER
 }

@@ -38,6 +38,11 @@ pub(super) fn get<'a>(rows: &'a Collection, field: &[u8]) -> Option<&'a [u8]> {
     find(rows, &prefix).ok().map(|(_, row)| &row[prefix.len()..])
 }
 
+/// All fields with their values, also those that are due.
+pub(super) fn pairs(rows: &Collection) -> impl Iterator<Item = (&[u8], &[u8])> {
+    rows.range(0..rows.field_count()).map(|row| ROWS.split(row))
+}
+
 /// Removes a field with its time, if it exists.
 pub(super) fn remove(rows: &mut Editor<'_>, field: &[u8]) {
     clear_time(rows, field);

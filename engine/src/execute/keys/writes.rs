@@ -17,7 +17,7 @@ use crate::execute::stop::Stop;
 use crate::execute::value::Bytes;
 use crate::planted::{Bug, planted};
 use crate::store::{
-    Bucket, Collection, Editor, Item, Kind, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
+    Bucket, Collection, Editor, Holds, Item, Kind, Pair, SMALL_VALUE_BYTES, Value, ValueRef,
 };
 use crate::values::located::Located;
 
@@ -233,6 +233,29 @@ impl<'a> Keys<'a> {
             self.note(EventName::Del, key);
         }
         old.is_some()
+    }
+
+    /// As [`Keys::remove`], for a client that discards the key, and so the jobs of a queue.
+    #[inline]
+    pub(in crate::execute) fn delete(&mut self, key: &[u8]) -> bool {
+        if self.holds().is_some_and(|holds| holds.may_have(key)) {
+            self.change_holds(|holds| holds.purge(key));
+        }
+        self.remove(key)
+    }
+
+    /// The holds of the bucket; `None` on a coordinator's copies.
+    #[inline]
+    pub(in crate::execute) const fn holds(&self) -> Option<&Holds> {
+        if let Items::Bucket(bucket) = &self.items { Some(&bucket.tables().holds) } else { None }
+    }
+
+    pub(in crate::execute) fn change_holds<R>(
+        &mut self,
+        change: impl FnOnce(&mut Holds) -> R,
+    ) -> Option<R> {
+        let ItemsMut::Bucket(bucket) = self.items_mut() else { return None };
+        Some(bucket.change_tables(|tables| change(&mut tables.holds)))
     }
 
     /// Gives `destination` the value and the expiry of `source`, which exists. Only for an

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use coracle_raft::{GroupId, NodeId};
 
 use self::pieces::Cutter;
-use crate::command::holds::Protected;
+use crate::command::holds::Policy;
 use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::command::transaction_id::TransactionId;
@@ -57,7 +57,7 @@ pub(crate) struct Brief {
     pub(crate) has_notifications: bool,
     /// See [`Setting::splits_strings`].
     pub(crate) splits_strings: bool,
-    pub(crate) protected: Protected,
+    pub(crate) hold_policy: Policy,
 }
 
 /// What the core is to do next.
@@ -171,9 +171,9 @@ impl Planner {
     }
 
     fn begin(&mut self) -> Option<Order> {
-        let Brief { member, map, protected, .. } = &self.brief;
-        let (member, protected) = (member.clone(), protected.clone());
-        let brief = Brief { member, protected, map: Arc::clone(map), ..self.brief };
+        let Brief { member, map, hold_policy, .. } = &self.brief;
+        let (member, hold_policy) = (member.clone(), hold_policy.clone());
+        let brief = Brief { member, hold_policy, map: Arc::clone(map), ..self.brief };
         let Self { known, locked, expected, effort, .. } = mem::replace(self, Self::new(brief));
         self.brief.member.command.use_newest_forms();
         let command = self.brief.member.command.clone();
@@ -252,7 +252,7 @@ impl Planner {
             bucket_count: map.bucket_count(),
             waiting: has_script.then(|| self.effort.waiting(false, runs_long)),
         };
-        Workspace::new(setting, self.brief.protected.clone(), mem::take(&mut self.known))
+        Workspace::new(setting, self.brief.hold_policy.clone(), mem::take(&mut self.known))
     }
 
     pub(crate) fn take_wait(&mut self, wait: Wait, known: Known) -> Option<Order> {
@@ -397,11 +397,11 @@ impl Planner {
     }
 
     /// Makes requests of parts. They go by ascending slot, the order in which locks may be waited
-    /// for, and those of one key keep their order, behind all notes in theirs.
+    /// for, and those of one key keep their order, behind all notes and holds.
     fn cut(&mut self, flags: u8, mut parts: Vec<Change>) {
         let Brief { txn_id, map, member, .. } = &mut self.brief;
         parts.sort_by_cached_key(|it| {
-            (map.bucket_of(it.slot()), (!it.is_note()).then(|| (!it.renames(), it.slot())))
+            (map.bucket_of(it.slot()), (!it.precedes()).then(|| (!it.renames(), it.slot())))
         });
         let flags = flags | (u8::from(parts.iter().any(Change::is_note)) * NOTED);
         if let Some(first) = parts.first().filter(|_| self.piece_counts.is_empty()) {

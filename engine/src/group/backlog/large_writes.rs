@@ -6,8 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::command::encoding::{CommandView, Op};
-use crate::command::holds::{Protected, holds_key};
+use crate::command::encoding::CommandView;
 use crate::command::tiny_limits::effective;
 use crate::execute::bounds;
 use crate::execute::collections::decimal_range;
@@ -18,7 +17,7 @@ use crate::group::time::clocks::Clocks;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
 use crate::request::Outbox;
-use crate::store::{Bucket, Kind};
+use crate::store::Bucket;
 
 /// Unapplied entries of up to so many bytes need not be looked through. They make a long string
 /// only of a split one that is nearly as long.
@@ -116,27 +115,5 @@ impl Group {
 
     fn has_untaken_entries(&self) -> bool {
         self.applied().get() + (self.backlog.queue().len() as u64) < self.raft.commit().get()
-    }
-
-    /// Whether a write that would be appended now may delete a queue that has holds by then. `DEL`
-    /// of a queue also removes its holds. A logged `DEL` changes only the keys that it names, so
-    /// the leader leaves such a command to its coordinator, which logs both deletions.
-    #[inline(always)]
-    pub(crate) fn may_delete_holds(&self, write: &CommandView<'_>, protected: &Protected) -> bool {
-        protected.may_be_deleted_by(write.op) && self.deletes_queue(write, protected)
-    }
-
-    /// Patterns also match other keys, such as the results of Celery, which need no coordinator.
-    fn deletes_queue(&self, write: &CommandView<'_>, protected: &Protected) -> bool {
-        let Some(bucket) = self.store.bucket(write.slot) else { return false };
-        let is_queue = |key: &[u8]| {
-            let rows = bucket.peek(key).and_then(|item| item.value().collection());
-            rows.is_some_and(|it| it.kind() == Kind::List) || bucket.peek(&holds_key(key)).is_some()
-        };
-        let is_pop = |op: Op, slot| op.adds_hold() && bucket.has_slot(slot);
-        let mut keys = protected.deleted_by(write).peekable();
-        keys.peek().is_some()
-            && (keys.any(is_queue)
-                || self.unapplied_commands(is_pop).is_none_or(|it| !it.is_empty()))
     }
 }

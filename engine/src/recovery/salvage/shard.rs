@@ -11,7 +11,9 @@ use super::history::{Coverage, History};
 use super::logs::{Logs, ReadRecord, Replica};
 use super::replay::Replay;
 use super::report::{self, Doubt, KEYS_MAX};
+use crate::command::hold_tag::Fate;
 use crate::command::transaction_id::TransactionId;
+use crate::execute::collections::hash_holds::to_hashes;
 use crate::execute::collections::pieces::piece;
 use crate::recovery::Recovery;
 use crate::store::{Bucket, DropQueue, Item, Pair, Value};
@@ -151,8 +153,11 @@ impl Shard {
             }
             // Locked keys do not expire: their transaction may give them more time.
             let is_locked = |item: &Item| bucket.transactions().lock(item.key()).is_some();
-            for item in bucket.items().filter(|it| !it.is_expired(replay.clock()) || is_locked(it))
-            {
+            // Their holders are dead.
+            let holds = to_hashes(bucket, Fate::lasts, logs.end.index);
+            let items =
+                bucket.items().filter(|it| !holds.contains_key(it.key())).chain(holds.values());
+            for item in items.filter(|it| !it.is_expired(replay.clock()) || is_locked(it)) {
                 match replay.value(item, read) {
                     Some(value) => shard.keep_or_give(item, value, take)?,
                     None => drop(shard.unreadable.insert(item.key().into(), item.clone())),

@@ -1,6 +1,7 @@
 //! The keys of one bucket: a table for each database and slot, so that a slot's keys are found
 //! without looking at the others and no table grows large at once.
 
+mod allocation;
 mod viewing;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use coracle_raft::{LogIndex, LogPosition};
 use smallvec::SmallVec;
 
 use crate::command::encoding::CommandView;
+use crate::command::hash_holds::is_holds_key;
 use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::store::absences::Absences;
@@ -28,7 +30,6 @@ use crate::store::item::Item;
 use crate::store::key_changes::{KeyChange, KeyChanges};
 use crate::store::live_bytes::LiveBytes;
 use crate::store::prefetch_line;
-use crate::store::reallocation::Reallocation;
 use crate::store::sessions::Sessions;
 use crate::store::table::{Place, SlotTable, Walk};
 use crate::store::tables::Tables;
@@ -58,6 +59,8 @@ pub(crate) struct Bucket {
     /// Views of what was here, few at any time and none most of the time.
     views: Vec<View>,
     tables: Tables,
+    /// See [`Bucket::hold_hashes`].
+    hold_hashes: BTreeSet<Box<[u8]>>,
     /// The collections that it has let go of, until the store takes them.
     pub(super) garbage: Garbage,
     /// The newest version that a key had when it was removed, see [`Bucket::removal`].
@@ -88,6 +91,7 @@ impl Bucket {
             digest: 0,
             views: Vec::new(),
             tables: Tables::default(),
+            hold_hashes: BTreeSet::new(),
             garbage: Garbage::default(),
             removed: LogIndex::ZERO,
             removed_by: Some(LogIndex::ZERO),
@@ -97,27 +101,6 @@ impl Bucket {
             base: LogPosition::default(),
             base_clock: LogClock::default(),
         }
-    }
-
-    /// Makes room for `count` more keys of a database, if they are spread evenly over the slots.
-    pub(crate) fn reserve(&mut self, database: Database, count: usize) {
-        // Tables of a few keys grow soon enough; room for them in every slot would be thrown away.
-        let each = count / self.databases.slot_count().max(1);
-        if each == 0 {
-            return;
-        }
-        // So much above the average is rare.
-        let each = each + each.isqrt() * 2;
-        let hasher = &self.hasher;
-        for table in &mut self.databases.get_or_create(database).slots {
-            table.reserve(each, hasher);
-        }
-        self.totals.databases = self.databases.other_count();
-    }
-
-    /// Moves the next part to new allocations. Returns false if none was left.
-    pub(crate) fn reallocate(&mut self, cursor: &mut Reallocation) -> bool {
-        cursor.step(&mut self.databases, &self.hasher)
     }
 
     /// The item of `key`, unless it is expired at `clock`.
@@ -222,6 +205,8 @@ impl Bucket {
         let is_dirty = item.value().is_dirty();
         if is_dirty {
             self.dirty.insert(key.into());
+        } else if item.value().collection().is_some() && is_holds_key(key) {
+            self.hold_hashes.insert(key.into());
         }
         self.absences.end(key, &self.hasher);
         self.changes.inserting(&item, || keys.slots[place.1].find(self.hasher.hash_one(key), key));
@@ -448,6 +433,17 @@ impl Bucket {
     /// The keys of the hashes with fields that are due.
     pub(crate) fn hashes_due(&self, clock: LogClock) -> impl Iterator<Item = &[u8]> {
         self.databases.iter().flat_map(move |keys| keys.field_expiry.all_due(clock))
+    }
+
+    /// The keys with [holds in hashes](crate::command::hash_holds), and some that were removed.
+    pub(crate) fn hold_hashes(&self) -> impl Iterator<Item = &[u8]> {
+        self.hold_hashes.iter().map(|key| &**key)
+    }
+
+    pub(super) fn forget_removed_hold_hashes(&mut self) {
+        let mut keys = mem::take(&mut self.hold_hashes);
+        keys.retain(|key| self.peek(key).is_some());
+        self.hold_hashes = keys;
     }
 
     /// Adds what `other` holds beyond this: only a planted bug does that.

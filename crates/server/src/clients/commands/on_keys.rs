@@ -152,7 +152,7 @@ fn estimate(connection: &Connection, command: &Command, context: &mut Context<'_
 #[inline(always)]
 fn submit_sized(
     connection: &mut Connection,
-    command: Command,
+    mut command: Command,
     (shape, size): (ReplyShape, ReplySize),
     memory: &mut ClientMemory,
     context: &mut Context<'_>,
@@ -162,6 +162,14 @@ fn submit_sized(
     memory.add(connection, connection.replies.room().bytes() - before);
     if connection.replies.gate().is_some() {
         gates::reserve_or_close(connection, memory, context.core);
+    }
+    // A client that mutes its replies wants no element, nor does an import that replays pops.
+    if command.has_pops()
+        && !connection.replies.is_last_muted()
+        && connection.state.loader.is_none()
+    {
+        command.hold_elements();
+        connection.deliveries.note_held(connection.replies.next_sequence());
     }
     if command.is_keyspace_wide() {
         connection.replies.note_wait();

@@ -33,16 +33,20 @@ impl Clients {
         }
     }
 
-    /// Handles a send that has failed.
+    /// Handles a send that has failed, after the kernel had taken so many bytes of its chunks.
     pub(crate) fn send_failed(
         &mut self,
         index: usize,
-        chunks: Vec<Chunk>,
+        (taken_bytes, chunks): (usize, Vec<Chunk>),
         ring: &mut Ring,
         core: &mut Core,
     ) {
         let Some(connection) = self.table.get_mut(index) else { return };
         if connection.life.lose_client() {
+            let sending_bytes = connection.output.sending_bytes();
+            let has_begun = connection.transport.has_sent_part(sending_bytes, taken_bytes);
+            let (deliveries, socket) = connection.deliveries_on(ring, core);
+            deliveries.end(has_begun, socket);
             core.client_leaves(connection.client());
             // No later send may succeed, and the input must end after what the socket holds.
             connection.transport.shut_down(Shutdown::Both, ring);

@@ -10,13 +10,16 @@ use crate::clients::Clients;
 const RECORD_MS: u32 = 1000;
 
 impl Clients {
-    /// Pauses blocking commands. Returns whether no pop is under way, and the last element has left
-    /// long enough ago.
+    /// Pauses blocking commands. Returns whether no pop is under way, the last element has left
+    /// long enough ago, and the holds of all delivered elements are released.
     pub(crate) fn end_pops(&self, core: &mut Core, tick_ms: u32) -> bool {
         let record_ticks = RECORD_MS.div_ceil(tick_ms) as usize;
-        core.pause_blocking()
-            && self.popped_at.is_none_or(|tick| self.ticks > tick + record_ticks)
-            && !self.table.iter().any(|connection| connection.replies.is_popping())
+        let are_recorded = self.popped_at.is_none_or(|tick| self.ticks > tick + record_ticks)
+            && !self.table.iter().any(|connection| connection.replies.is_popping());
+        if are_recorded {
+            core.end_delivered_holds();
+        }
+        core.pause_blocking() && are_recorded
     }
 
     /// Lets no connection take another command, and closes each once it has its replies.

@@ -43,6 +43,16 @@ impl Output {
         self.is_sending
     }
 
+    /// The sequence number after the last reply of the newest send.
+    pub(super) const fn sent_until(&self) -> u64 {
+        self.sent_until
+    }
+
+    /// Bytes of replies in the send that is under way.
+    pub(super) const fn sending_bytes(&self) -> usize {
+        self.sent_bytes
+    }
+
     /// Whether the kernel has taken everything.
     pub(super) const fn is_drained(&self) -> bool {
         !self.has_queued() && !self.is_sending

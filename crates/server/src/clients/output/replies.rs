@@ -102,6 +102,7 @@ impl Connection {
     #[cold]
     fn fail_muted(&mut self) {
         self.replies.mute();
+        self.deliveries.mute_from(self.replies.first_sequence());
         self.state.replies = ReplyMode::Off;
         self.drop_waiting(Closing::MutedFailure);
     }
@@ -239,6 +240,9 @@ impl Connection {
         let bytes = chunks.iter().map(|it| it.bytes().len() as u64).sum();
         let arrived = || self.input.received_until() + self.transport.unread_bytes(ring) as u64;
         self.blocking.note_send(self.output.sent_until, arrived);
+        if self.life.is_half_closed() {
+            self.deliveries.note_doubtful(self.output.sent_bytes);
+        }
         self.transport.send(chunks, ring);
         bytes
     }

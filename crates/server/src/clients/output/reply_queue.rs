@@ -23,6 +23,11 @@ pub(crate) const fn slot_of(token: Token) -> usize {
     (token.0 >> SEQUENCE_BITS) as usize
 }
 
+/// Whether the command of a token comes before this sequence number, which is near it.
+pub(crate) const fn is_before(token: Token, sequence: u64) -> bool {
+    token.0.wrapping_sub(sequence) & SEQUENCE_MASK > SEQUENCE_MASK / 2
+}
+
 /// A command whose reply is not in the output yet.
 pub(super) struct Pending {
     pub(super) answer: Answer,
@@ -167,6 +172,10 @@ impl ReplyQueue {
         })
     }
 
+    pub(crate) fn is_last_muted(&self) -> bool {
+        self.pending.back().is_some_and(|pending| pending.is_muted)
+    }
+
     pub(super) fn mute(&mut self) {
         self.pending.iter_mut().for_each(|pending| pending.is_muted = true);
     }
@@ -279,8 +288,10 @@ pub(crate) mod tests {
         let mut queue = ReplyQueue::new(5, SEQUENCE_MASK - 1, SizeLimits::USUAL);
         for token in [(); 4].map(|()| push(&mut queue)) {
             assert_eq!((slot_of(token), queue.position(token)), (5, Some(0)));
+            assert!(!is_before(token, queue.first_sequence()));
             queue.pop();
             assert_eq!(queue.position(token), None);
+            assert!(is_before(token, queue.first_sequence()));
         }
         assert_eq!(queue.room().bytes(), 0);
     }

@@ -53,6 +53,7 @@ impl Core {
     ) {
         if matches!(outcome.kind(), Some(ErrorKind::Unavailable | ErrorKind::Uncertain)) {
             self.ctx.has_stalled = true;
+            self.note_trouble();
         }
         let (stops, stops_write) = (id.is_stopped_by(&outcome), id.stops_next_write(&outcome));
         effects.replies.push((id.token, outcome.into_reply()));

@@ -28,6 +28,9 @@ impl Core {
     /// A client's command: begins it, or lets it wait.
     pub(in crate::core) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
+        if request.command.is_held() {
+            self.take_pop(&mut request);
+        }
         request.command.measure();
         if request.command.size() != Size::Large {
             request.command.use_newest_forms();
@@ -40,6 +43,7 @@ impl Core {
         self.note_move(client, &mut request.command);
         if request.command.access() == Access::Write {
             self.note_write(client, &request.command);
+            self.release_with_write();
         }
         let (ctx, pipeline) = (&self.ctx, self.pipelines.of(client));
         // In connection order its way depends on all that has arrived with it.

@@ -66,6 +66,12 @@ pub(in crate::execute) fn add(
     })
 }
 
+pub(in crate::execute) fn add_if_missing(rows: &mut Editor<'_>, member: &[u8], score: Score) {
+    if let Err(place) = SortedSet::of(rows).find(member) {
+        rows::insert(rows, place, member, score);
+    }
+}
+
 fn add_one(
     rows: &mut Editor<'_>,
     member: &[u8],

@@ -1,10 +1,16 @@
-//! Handlers of redelivery. [`crate::command::holds`] has the layout of holds.
+//! Handlers for holds in hashes, whose layout [`crate::command::hash_holds`] has.
+
+use std::collections::BTreeMap;
+
+use coracle_raft::LogIndex;
 
 use crate::command::encoding::EncodedArgs;
 use crate::command::flags::list::FROM_TAIL;
-use crate::command::holds::{
-    COUNTS_FAILURES, Counter, EXCUSES, counter_field, failures_field, is_from_tail, queues,
+use crate::command::hash_holds::{
+    COUNTS_FAILURES, Counter, EXCUSES, counter_field, failures_field, holds_key, is_from_tail,
+    name_of, queues,
 };
+use crate::command::hold_tag::Fate;
 use crate::command::parse_integer;
 use crate::execute::collections::hash_rows;
 use crate::execute::event_names;
@@ -12,7 +18,7 @@ use crate::execute::keys::Keys;
 use crate::execute::operands::KeyList;
 use crate::execute::stop::CommandResult;
 use crate::planted::{Bug, planted};
-use crate::store::{Editor, Kind};
+use crate::store::{Bucket, Collection, Editor, Garbage, Item, Kind};
 use crate::{EventName, Reply};
 
 /// Moves an element from the first queue that has one to its holds, and replies like `BLPOP`.
@@ -128,6 +134,49 @@ pub(in crate::execute) fn forget_failures(
         fields.for_each(|field| hash_rows::remove(rows, field));
         Ok(Reply::OK)
     })
+}
+
+/// The fields and values of a hash; none for any other key.
+pub(crate) fn fields<'a>(
+    bucket: &'a Bucket,
+    key: &[u8],
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    let hash = bucket.peek(key).filter(|it| is_hash(it)).and_then(|it| it.value().collection());
+    hash.into_iter().flat_map(hash_rows::pairs)
+}
+
+/// The holds of lists with the wanted fates as hashes of this version, which is how backups keep
+/// them. Each replaces the key of its name, and has the fields of that.
+pub(crate) fn to_hashes(
+    bucket: &Bucket,
+    is_wanted: impl Fn(Fate) -> bool,
+    version: LogIndex,
+) -> BTreeMap<Vec<u8>, Item> {
+    let mut hashes = BTreeMap::new();
+    for ((number, piece), hold) in bucket.tables().holds.iter() {
+        let is_kept = is_wanted(hold.fate) && !hold.is_sorted_set;
+        let Some(key) = holds_key(hold.queue()).filter(|_| is_kept) else { continue };
+        let hash = hashes.entry(key).or_insert_with_key(|key| {
+            let new = || Item::of_collection(key, Collection::new(Kind::Hash), version);
+            bucket.peek(key).cloned().unwrap_or_else(new)
+        });
+        if !is_hash(hash) {
+            // A client has used the name for something else.
+            continue;
+        }
+        for (position, element) in hold.rows().enumerate() {
+            let name = name_of(hold.is_from_tail, format_args!("{number:x}-{piece}-{position}"));
+            hash.edit(version, &mut Garbage::default(), None, |rows| {
+                put(rows, &name, element);
+                put(rows, &counter_field(&name), &Counter::after(hold.failures.into()).encode());
+            });
+        }
+    }
+    hashes
+}
+
+fn is_hash(item: &Item) -> bool {
+    item.value().collection().is_some_and(|rows| rows.kind() == Kind::Hash)
 }
 
 fn put(rows: &mut Editor<'_>, field: &[u8], value: &[u8]) {
