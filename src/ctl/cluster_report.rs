@@ -37,6 +37,12 @@ pub(super) struct Condition {
     pub(super) unreachable: BTreeSet<u32>,
     /// The version of the users that it has; 0 without stored users.
     pub(super) users_version: Option<u64>,
+    /// It cannot tell whether it has the newest users, settings and libraries.
+    pub(super) stale: bool,
+    /// `write` or `all`, during a `CLIENT PAUSE`.
+    pub(super) paused: Option<String>,
+    /// The time that is left of that.
+    pub(super) paused_ms: u64,
     /// The state of its `requirepass_file`.
     pub(super) password_file: Option<String>,
     /// `ok`, or how full its fullest core's disk is.
@@ -81,7 +87,7 @@ impl Condition {
         }
     }
 
-    /// Merges the `INFO cluster persistence` of one core.
+    /// Merges the `INFO clients cluster persistence` of one core.
     pub(super) fn read(&mut self, info: &Info) {
         for (name, value) in info.fields() {
             match name {
@@ -93,6 +99,9 @@ impl Condition {
                 "coracle_newest_feature_level" => self.newest_feature_level = value.parse().ok(),
                 "coracle_upgrade" => self.upgrade = Some(value.to_owned()),
                 "coracle_users_version" => self.users_version = value.parse().ok(),
+                "coracle_copies_current" => self.stale = value == "0",
+                "paused_actions" => self.paused = (value != "none").then(|| value.to_owned()),
+                "paused_timeout_milliseconds" => self.paused_ms = value.parse().unwrap_or(0),
                 "coracle_password_file" => self.password_file = Some(value.to_owned()),
                 "coracle_last_backup_time_ms" => {
                     self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);

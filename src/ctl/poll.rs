@@ -63,7 +63,7 @@ pub(super) fn poll_through(at: &str, dialer: &Dialer, cluster: &mut ClusterRepor
         let (reports, condition) = found.entry(id).or_default();
         reports.insert(report.core, report);
         condition.read_status(&json);
-        if let Ok(info) = pool.call(at, &[b"INFO", b"cluster", b"persistence"]) {
+        if let Ok(info) = pool.call(at, &[b"INFO", b"clients", b"cluster", b"persistence"]) {
             condition.read(&Info::of(&info));
         }
         if reports.len() == usize::from(known.cores_of(id)) {
@@ -90,7 +90,8 @@ fn report(
             }
             Ok(report) if report.node == id => {
                 condition.read_status(&json);
-                if let Ok(info) = pool.call(&at, &[b"INFO", b"cluster", b"persistence"]) {
+                if let Ok(info) = pool.call(&at, &[b"INFO", b"clients", b"cluster", b"persistence"])
+                {
                     condition.read(&Info::of(&info));
                 }
                 Ok(report)

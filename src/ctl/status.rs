@@ -193,12 +193,22 @@ impl Status {
                 self.feature_level
             ))
             + &self.upgrade.as_ref().map(Upgrade::text).unwrap_or_default()
+            + &self.pause()
             + &self.epoll()
             + &self.split()
             + &self.empty_cores()
             + &self.unequal_settings()
             + &password_file::notes(files)
             + &self.backups()
+    }
+
+    fn pause(&self) -> String {
+        let conditions = self.nodes.values().map(|node| &node.condition);
+        let pauses = conditions.filter_map(|it| Some((it.paused_ms, it.paused.as_deref()?)));
+        let Some((left_ms, mode)) = pauses.max() else { return String::new() };
+        let held = if mode == "all" { "all commands" } else { "writes" };
+        let left = duration(left_ms.div_ceil(1000));
+        line(&format!("paused: {held} wait for {left} more, or until CLIENT UNPAUSE"))
     }
 
     fn epoll(&self) -> String {
@@ -299,6 +309,9 @@ impl Status {
                 && own < newest
             {
                 text += &line(&format!("node {id} has older users: version {own} of {newest}"));
+            }
+            if node.condition.stale {
+                text += &line(&format!("node {id} serves no data: it may have missed changes"));
             }
             let state = if node.out_of_reach { "out of reach from here" } else { "down" };
             text.extend(node.error.iter().map(|why| line(&format!("node {id} is {state}: {why}"))));

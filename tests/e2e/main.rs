@@ -17,6 +17,7 @@ mod colocated;
 mod commands;
 mod common;
 mod containers;
+mod copies;
 mod ctl;
 mod ctl_cluster;
 mod databases;

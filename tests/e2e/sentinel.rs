@@ -193,7 +193,11 @@ fn a_former_master_hands_out_no_element_while_its_clients_leave() {
 }
 
 /// Has the links between two groups of nodes carry nothing while the returned flag is set.
-fn relay_links(cluster: &mut Cluster, one: &[usize], other: &[usize]) -> Arc<AtomicBool> {
+pub(crate) fn relay_links(
+    cluster: &mut Cluster,
+    one: &[usize],
+    other: &[usize],
+) -> Arc<AtomicBool> {
     let is_broken = Arc::new(AtomicBool::new(false));
     for (near, far) in [(one, other), (other, one)] {
         let entry = |(at, node): (usize, &Node)| {

@@ -38,6 +38,7 @@ mod call;
 mod clients;
 mod clock;
 mod command_text;
+mod copies;
 mod denials;
 mod event_loop;
 #[cfg(feature = "failpoints")]

@@ -86,21 +86,11 @@ pub fn parse_document(reply: &Reply) -> Option<StoredDocument> {
     match values.as_slice() {
         [Reply::Null, Reply::Null] => Some(StoredDocument::default()),
         [version, content] => Some(StoredDocument {
-            version: parse_document_version(version).filter(|&it| it > 0)?,
+            version: parse_integer(version.as_bytes()?)?.try_into().ok().filter(|&it| it > 0)?,
             bytes: content.as_bytes()?.into(),
         }),
         _ => None,
     }
-}
-
-/// The command that reads only the version. [`parse_document_version`] takes its answer.
-pub fn read_document_version(document: Document, at: WallMillis) -> Command {
-    Header::new(Op::Get, SlotId::CONTROLLER, at).encode(&document_keys(document)[..1])
-}
-
-/// The answer to [`read_document_version`], 0 if nothing is stored; `None` for an error.
-pub fn parse_document_version(reply: &Reply) -> Option<u64> {
-    if *reply == Reply::Null { Some(0) } else { parse_integer(reply.as_bytes()?)?.try_into().ok() }
 }
 
 /// The command that stores a document. Its answer is OK, or null unless the stored version is

@@ -15,7 +15,8 @@ pub enum Document {
 }
 
 impl Document {
-    pub(crate) const ALL: [Self; 3] = [Self::Users, Self::Settings, Self::Libraries];
+    /// All of them, in the order of their numbers.
+    pub const ALL: [Self; 3] = [Self::Users, Self::Settings, Self::Libraries];
 }
 
 impl fmt::Display for Document {

@@ -72,9 +72,8 @@ use coracle_raft::Payload;
 pub use arguments::parse_integer;
 pub(crate) use controller::{BACKUP_KEY, OTHER_KEYS, document_keys, store_configuration};
 pub use controller::{
-    parse_document, parse_document_version, read_client_count, read_configuration, read_document,
-    read_document_version, read_load_progress, store_document, store_held_backups,
-    store_last_backup, store_load_progress,
+    parse_document, read_client_count, read_configuration, read_document, read_load_progress,
+    store_document, store_held_backups, store_last_backup, store_load_progress,
 };
 pub(crate) use decode::{ROW_BYTES_MAX, decode_call};
 pub use decode::{decode, decode_in, decode_once, decode_spec, unknown_command, wrong_arity};

@@ -236,7 +236,7 @@ commands {
         "Returns information and statistics about the server."
         () "[section ...]"
         tips["nondeterministic_output" "request_policy:all_shards" "response_policy:special"]
-        scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: All };
+        scope(Node) { reach: Node, in_multi: AfterCommit, paused_by: Nothing };
     Config "config" "2.0.0" Server Slow [Admin NoScript Loading Stale NeedsSettings]
         "Reads and changes the configuration."
         (subcommand: Bytes) "GET pattern ... | SET name value ... | UNSET name ..." scope(Node)
@@ -492,7 +492,7 @@ commands {
     KvStatus "kv.status" "0.1.0" Cluster Slow [Admin NoScript]
         "Returns the shards that this core holds and its load, or the history of its node."
         () "[HISTORY RECENT | DAY [unix-time-milliseconds]]" scope(Node)
-        { reach: Node, in_multi: Report, paused_by: All };
+        { reach: Node, in_multi: Report, paused_by: Nothing };
     KvBackup "kv.backup" "0.1.0" Cluster Slow [Admin NoScript]
         "Reads a shard for coracle backup."
         (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"

@@ -12,7 +12,7 @@ pub struct Treatment {
     pub paused_by: PausedBy,
     /// It leaves an element only with its client, and does not block.
     pub is_pop: bool,
-    /// It waits until a starting node knows the stored settings.
+    /// It waits until a starting node has the settings and libraries of the controller.
     pub needs_settings: bool,
 }
 
@@ -57,7 +57,8 @@ pub enum InMulti {
 /// The kinds of `CLIENT PAUSE` that hold a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PausedBy {
-    /// No restart of one node ends a pause, so an operator must be able to, and nodes must start.
+    /// No restart of one node ends a pause, so an operator must be able to see and end it, and
+    /// nodes must start.
     Nothing,
     /// Only `ALL`.
     All,

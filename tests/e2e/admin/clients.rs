@@ -6,7 +6,7 @@ use crate::common::{Node, wait_until};
 
 #[test]
 fn a_pause_holds_the_clients_of_all_nodes() {
-    let mut cluster = start(&[]);
+    let cluster = start(&[]);
     let (operator, node) = (&mut cluster.nodes[0].client(), &cluster.nodes[1]);
     let [mut reader, mut busy, mut exec, mut script, mut large, mut leaving] =
         [(); 6].map(|()| node.client());
@@ -32,16 +32,6 @@ fn a_pause_holds_the_clients_of_all_nodes() {
     assert_eq!(run(operator, "CLIENT PAUSE 300"), "OK");
     assert_eq!(run(&mut reader, "PING"), "PONG");
     assert!(began.elapsed().as_millis() >= 290, "it ends by itself, and not early");
-
-    cluster.nodes[2].terminate();
-    assert_eq!(run(operator, "CLIENT PAUSE 600000 WRITE"), "OK");
-    cluster.nodes[2].start();
-    cluster.wait_until_ready();
-    let (mut writer, mut reader) = (cluster.nodes[2].client(), cluster.nodes[2].client());
-    wait_until("the node that was down has the pause", || {
-        send(&mut writer, "PUBLISH c m");
-        reader.info::<u64>("blocked_clients") == 1
-    });
 }
 
 #[test]

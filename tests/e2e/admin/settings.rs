@@ -87,5 +87,6 @@ fn settings_reach_absent_nodes_and_survive_restarts_and_restores() {
         assert_eq!(tool(&new.nodes[0], "ctl config"), stored);
         tool(&new.nodes[0], &format!("ctl config unset {EVENTS}"));
     }
-    assert_eq!(value(node, EVENTS), "AE", "the copy needs no majority");
+    let kept: String = node.client().info(&format!("coracle_stored_{EVENTS}"));
+    assert_eq!(kept, "AnE", "the copy needs no majority");
 }

@@ -120,7 +120,7 @@ fn a_node_without_a_majority_does_not_take_its_copy_for_the_newest() {
     });
     for client in &mut clients {
         let reply = show(&client.reply().unwrap());
-        assert!(reply.starts_with("-TRYAGAIN this node cannot tell whether"), "{reply}");
+        assert!(reply.starts_with("-CLUSTERDOWN this node cannot tell whether"), "{reply}");
     }
     cluster.nodes[1].start();
     expect_version(&cluster.nodes[0], 1);

@@ -114,9 +114,12 @@ fn no_failure_leaves_a_cache_without_its_invalidations() {
     assert!([keys.join(" "), "_".into()].contains(&invalidated(&mut reader)));
 
     let mut of_all = tracker(&cluster.nodes[0], "BCAST");
-    check(&mut reader, "GET a", "4");
+    let (mut subscribed, mut reader) = (reader, tracker(&cluster.nodes[0], ""));
+    [&mut subscribed, &mut reader].into_iter().for_each(|it| check(it, "GET a", "4"));
     cluster.nodes[2].kill();
     assert_eq!(next(&mut reader), "invalidate _");
+    // A node that is cut off sends nothing to subscribers.
+    subscribed.read_to_close().expect("it is closed");
     of_all.read_to_close().expect("it is closed");
 }
 

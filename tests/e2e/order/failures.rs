@@ -6,13 +6,17 @@ use super::{check, pipeline, repeat, replies, send, start, subscriber};
 use crate::common::client::{Client, words};
 use crate::common::{Node, Options, wait_until};
 
-/// The parts share one outage, because the first failure takes a whole deadline.
+/// The parts share one outage, because the first failure takes a whole deadline. The controller
+/// keeps its majority, or the node would refuse all commands.
 #[test]
 fn nothing_passes_a_write_that_has_no_majority() {
-    let mut cluster = start(&Options::default());
+    let mut cluster = start(&Options { nodes: 5, groups: 1, ..Options::default() });
     let (client, news) = (&mut cluster.nodes[0].client(), &mut subscriber(&cluster.nodes[0]));
     check(client, "SET kept 1", "OK");
-    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let layout = cluster.configuration();
+    let others = layout.replicas(0).iter().filter(|&&id| id != 1);
+    let lost: Vec<_> = others.take(2).map(|&id| id as usize - 1).collect();
+    lost.iter().for_each(|&at| cluster.nodes[at].kill());
     wait_until("no shard has a leader", || {
         client.info_line("cluster_slots_ok").expect("a reply") == "0"
     });
@@ -25,7 +29,7 @@ fn nothing_passes_a_write_that_has_no_majority() {
     check(unordered, "KV.ORDER BUCKET; SET a b; PUBLISH other m", "OK; *; 0");
     behind_a_failure(client, "PUBLISH news early; MULTI; DEL kept", "!; OK; QUEUED");
 
-    cluster.nodes[1..].iter_mut().for_each(Node::start);
+    lost.iter().for_each(|&at| cluster.nodes[at].start());
     cluster.wait_until_ready();
     let stopped = words(&Reply::stopped());
     assert_eq!(pipeline(client, "DEL kept; EXEC; DEL kept"), ["QUEUED", &stopped, &stopped]);

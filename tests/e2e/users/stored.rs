@@ -106,7 +106,7 @@ fn nodes_that_were_down_or_join_admit_nobody_by_older_users() {
 }
 
 #[test]
-fn a_node_without_a_majority_goes_by_its_copy_and_never_without_it() {
+fn a_node_without_a_majority_admits_logins_by_its_copy_and_never_without_it() {
     let mut secured = Secured::start(Options::default());
     let nodes = &mut secured.cluster.nodes;
     let mut client = admin(&nodes[1]);
@@ -127,13 +127,11 @@ fn a_node_without_a_majority_goes_by_its_copy_and_never_without_it() {
 
     nodes[0].start();
     let mut ann = login(&nodes[0], "ann", "canary-ann").expect("the copy admits");
-    assert!(text(&ann.run("GET key")).starts_with("NOPERM"));
+    assert!(text(&ann.run("GET key")).starts_with("CLUSTERDOWN this node cannot tell"));
+    assert!(text(&ann.run("INFO")).starts_with("NOPERM"));
     assert!(login(&nodes[0], "ann", "canary-wrong").is_none());
     let refusal = text(&admin(&nodes[0]).run("ACL SETUSER bob"));
-    assert!(
-        refusal.starts_with("TRYAGAIN users are unchanged: a change needs a majority"),
-        "{refusal}"
-    );
+    assert!(refusal.starts_with("CLUSTERDOWN"), "{refusal}");
 
     nodes[1].start();
     assert!(ann.read_to_close().is_ok(), "it has logged in with a password that is gone");

@@ -153,6 +153,13 @@ fn clients(w: &mut Writer<'_>) {
     w.sum_pubsub("pubsub_clients", |core| core.subscribers);
     w.sum_clients("tracking_clients", |core| core.tracking.clients);
     w.sum_clients("evicted_clients", |core| core.evicted);
+    let (reason, actions, left_ms) = match w.stats.pause {
+        Some((is_all, left_ms)) => ("client_pause", if is_all { "all" } else { "write" }, left_ms),
+        None => ("none", "none", 0),
+    };
+    w.line("paused_reason", reason);
+    w.line("paused_actions", actions);
+    w.line("paused_timeout_milliseconds", left_ms);
 }
 
 fn security(w: &mut Writer<'_>) {
@@ -384,6 +391,7 @@ fn cluster(w: &mut Writer<'_>) {
     w.line("coracle_upgrade", if w.view.config.holds_upgrades() { "manual" } else { "auto" });
     w.line("coracle_disk_nearly_full", u8::from(w.stats.is_disk_nearly_full));
     w.line("coracle_memory_full", u8::from(w.stats.is_memory_full));
+    w.line("coracle_copies_current", u8::from(w.stats.has_lease));
     w.line("coracle_users_version", w.view.users.current().version());
     w.line("coracle_password_file", w.view.config.security.password_file().word());
     let stored = w.view.settings.stored();

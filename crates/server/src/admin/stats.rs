@@ -57,6 +57,10 @@ pub(crate) struct NodeStats {
     pub(crate) tls: TlsCounts,
     /// The state that `/health` reports.
     pub(crate) health: &'static str,
+    /// During a `CLIENT PAUSE`, whether it holds all commands, and the milliseconds that are left.
+    pub(crate) pause: Option<(bool, u64)>,
+    /// Whether the node may serve by its users, settings and libraries.
+    pub(crate) has_lease: bool,
     /// The newest configuration that this node and all that it reaches follow.
     pub(crate) configuration_of_all: u64,
     /// The Unix time of the cluster's last backup; 0 if none is known.

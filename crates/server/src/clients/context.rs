@@ -3,12 +3,12 @@
 use coracle_engine::{Core, CoreAddr, WallMillis};
 
 use super::changes::Changes;
-use super::changes::library_checks::LibraryChecks;
 use super::key_events::feeds::Feeds;
 use super::key_stats::KeyStats;
 use super::monitor::Monitors;
 use super::pubsub::PubSub;
 use super::tracking::table::Tracking;
+use crate::copies::Freshness;
 use crate::peers::Peers;
 use crate::scripts::TaskQueue;
 use crate::shared::Shared;
@@ -36,8 +36,8 @@ pub(crate) struct Context<'a> {
     pub(crate) script_tasks: &'a mut TaskQueue,
     /// The changes of users, settings and libraries that are under way.
     pub(crate) changes: &'a mut Changes,
-    /// The commands that wait for the newest libraries.
-    pub(crate) library_checks: &'a mut LibraryChecks,
+    /// Whether it may serve by the node's copies in this turn.
+    pub(crate) freshness: Freshness,
     /// Its monitors, and the lines for those of all cores.
     pub(crate) monitors: &'a mut Monitors,
     /// Its hot keys and queues.

@@ -35,7 +35,6 @@ use coracle_engine::{Core, Input, Reply, Token, Via};
 use coracle_ring::{Chunk, Ring};
 use coracle_tls::Session;
 
-use self::changes::library_checks;
 use self::commands::waiting::Waiting;
 use self::commands::{client_ids, keyless};
 use self::connection::Connection;
@@ -43,7 +42,7 @@ use self::input::parsing::take_waiting;
 pub(crate) use self::lifecycle::StopsAt;
 use self::lifecycle::draining::Draining;
 use self::lifecycle::timeouts::{self, Overdue};
-use self::lifecycle::{Closing, stopping};
+use self::lifecycle::{Closing, stale, stopping};
 use self::memory::budget::ClientMemory;
 use self::memory::gates;
 use self::output::large_replies::small_bytes;
@@ -51,6 +50,7 @@ use self::state::ClientState;
 use self::table::{Orphan, Table};
 use self::transport::Transport;
 use crate::admin::ClientUse;
+use crate::copies::Freshness;
 use crate::memory::HeldBytes;
 use crate::offload::Offload;
 use crate::ring_key::{Kind, key};
@@ -58,7 +58,6 @@ use crate::shared::Shared;
 use crate::tls::{Channel, send_at_once};
 
 pub(crate) use self::changes::Changes;
-pub(crate) use self::changes::library_checks::LibraryChecks;
 pub(crate) use self::context::Context;
 pub(crate) use self::key_events::feeds::Feeds;
 pub(crate) use self::key_stats::KeyStats;
@@ -80,10 +79,12 @@ pub(crate) struct Clients {
     draining: Draining,
     /// A connection has buffered commands that the next turn can take.
     has_work: bool,
-    /// Connections whose command is held back, or that wait for the node's memory.
+    /// Connections whose command or output is held back, or that wait for the node's memory.
     due_at_tick: BTreeSet<usize>,
     /// That of the users whose rights the connections have.
     users_generation: u64,
+    /// Logins may be provisional, or replies withheld.
+    has_doubts: bool,
     memory: ClientMemory,
     /// Memory was short at the end of the last turn.
     was_short: bool,
@@ -110,6 +111,7 @@ impl Clients {
             has_work: false,
             due_at_tick: BTreeSet::new(),
             users_generation: 0,
+            has_doubts: true,
             memory: ClientMemory::new(memory_max),
             was_short: false,
             meter,
@@ -166,7 +168,8 @@ impl Clients {
             return;
         }
         let (id, users) = (shared.next_client_id(), shared.users.current());
-        let state = ClientState::new(id, via, &fd, context.now, &shared.config, &users);
+        let mut state = ClientState::new(id, via, &fd, context.now, &shared.config, &users);
+        stale::note_login(&mut state, context);
         let (meter, offload) = (Rc::clone(&self.meter), Rc::clone(&self.offload));
         let (limits, is_encrypted) = (self.memory.limits, tls.is_some());
         let index = self.table.insert(|index, first| {
@@ -240,7 +243,6 @@ impl Clients {
                 let abandon = context.changes.abandon.as_mut().expect("it has sent the command");
                 return abandon.answered(reply);
             }
-            library_checks::TOKEN => return self.library_version_read(&reply, context),
             _ => {}
         }
         let index = slot_of(token);
@@ -251,6 +253,9 @@ impl Clients {
             // A blocking command is always the last one.
             if is_blocked && context.core.holds_element_of(connection.client(), token) {
                 connection.blocking.hold(connection.replies.next_sequence() - 1);
+            }
+            if is_blocked && has_popped && context.freshness != Freshness::Current {
+                connection.state.has_withheld_reply = true;
             }
             let reply = client_ids::answered(connection, token, reply, context);
             match connection.state.transaction.has_keyless() || connection.replies.has_unsynced() {
@@ -338,7 +343,7 @@ impl Clients {
             }
             self.reply(token, reply, context);
         }
-        self.end_library_checks(context);
+        self.tick_doubts(ring, context);
         self.tick_monitors(ring, context);
         while let Some(deadline) = self.draining.next() {
             let client = self.table.get_mut(deadline.index);
@@ -416,7 +421,14 @@ impl Clients {
             // The engine may begin its commands in the next turn, which makes room.
             let may_begin = !connection.account.has_gate() && connection.fills_engine(context.core);
             let makes_room = may_go_on || (connection.input.is_paused() && may_begin);
-            self.used.sent_bytes += connection.send(ring);
+            if context.freshness == Freshness::Current || !stale::withholds(connection) {
+                self.used.sent_bytes += connection.send(ring);
+            } else if stale::is_given_up(connection, context) {
+                self.close(index, ring, context);
+                continue;
+            } else {
+                self.due_at_tick.insert(index);
+            }
             self.memory.count(connection, context.core);
             self.memory.update_receive(connection, ring);
             connection.unblock_if_unwatched(context.core);

@@ -59,6 +59,10 @@ pub(crate) struct ClientState {
     pub(crate) user: Identity,
     /// Counts the changes of its user.
     pub(crate) rights_generation: u32,
+    /// It has got that user while the node's copy may have been outdated.
+    pub(crate) is_provisional: bool,
+    /// Its blocking command has got data at such a time.
+    pub(crate) has_withheld_reply: bool,
     /// Its `KV.SESSION` that is not answered yet.
     pub(crate) asks_client_id: Option<Token>,
     /// The last client id that was found to belong to its user.
@@ -139,6 +143,8 @@ impl ClientState {
             protocol: Protocol::Resp2,
             user: Identity::first(users),
             rights_generation: 0,
+            is_provisional: false,
+            has_withheld_reply: false,
             asks_client_id: None,
             checked_client_id: None,
             loader: None,
@@ -202,6 +208,11 @@ impl ClientState {
     /// Whether its last command is one of those that the tools of an operator send.
     pub(super) fn is_operating(&self) -> bool {
         self.last_command.starts_with("kv.")
+    }
+
+    /// Whether it gets data without asking.
+    pub(super) fn is_listening(&self) -> bool {
+        self.is_monitor || self.subscriptions.any()
     }
 
     /// The line of `CLIENT LIST` for a connection whose own command is being executed.

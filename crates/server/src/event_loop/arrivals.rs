@@ -9,6 +9,7 @@ use coracle_tls::Session;
 
 use super::EventLoop;
 use crate::clients::Clients;
+use crate::clock::Reading;
 use crate::ring_key::Kind;
 use crate::shared::Phase;
 use crate::tls::{Arrival, Port};
@@ -28,8 +29,8 @@ impl EventLoop {
         fd: OwnedFd,
         now: WallMillis,
     ) -> Result<(), Fatal> {
-        let Some(fd) = self.held_clients.admit(kind, fd, self.peers.standing(), &self.shared)
-        else {
+        let (standing, freshness) = (self.peers.standing(), self.lease.freshness);
+        let Some(fd) = self.held_clients.admit(kind, fd, standing, freshness, &self.shared) else {
             return Ok(());
         };
         let config = &self.shared.config;
@@ -71,6 +72,8 @@ impl EventLoop {
         for _ in 0..ARRIVALS_TURN_MAX {
             match self.handshaker.pop() {
                 Some(Arrival::Accepted(port, fd, session)) => {
+                    // Commands may have come with the last message of its handshake.
+                    self.check_lease(&Reading::now());
                     self.add(port, fd, session.map(|it| *it), now)?;
                 }
                 Some(Arrival::Dialled(index, socket, result)) => {

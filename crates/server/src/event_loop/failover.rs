@@ -4,13 +4,20 @@ use coracle_engine::{Core, Readiness};
 use coracle_setup::config::SentinelMode;
 
 use crate::clients::Clients;
+use crate::copies::Freshness;
 use crate::shared::{Health, Phase, Shared};
 
 /// Ticks between two looks at the databases of all connections.
 const DATABASES_TICKS: u64 = 50;
 
 /// Called before each tick of the engine.
-pub(super) fn tick(ticks: u64, core: &mut Core, clients: &Clients, shared: &Shared) {
+pub(super) fn tick(
+    ticks: u64,
+    freshness: Freshness,
+    core: &mut Core,
+    clients: &Clients,
+    shared: &Shared,
+) {
     let (config, failover) = (&shared.config, &shared.failover);
     if ticks.is_multiple_of(DATABASES_TICKS) {
         clients.databases().for_each(|it| failover.note_database(it));
@@ -19,7 +26,7 @@ pub(super) fn tick(ticks: u64, core: &mut Core, clients: &Clients, shared: &Shar
     // and drops the second element if both are answered.
     if failover.are_clients_leaving() {
         core.pause_blocking();
-    } else if shared.stop.phase() == Phase::Serving {
+    } else if shared.stop.phase() == Phase::Serving && freshness == Freshness::Current {
         core.resume_blocking();
     }
     if !core.config().is_controller_core() {

@@ -1,10 +1,11 @@
-//! Connections that arrive before a starting node knows the newest users, or before its peers have
+//! Connections that arrive while the node waits for the newest users, or before its peers have
 //! said what they know about its disk.
 
 use std::os::fd::OwnedFd;
 
 use coracle_net::rollback::Standing;
 
+use crate::copies::Freshness;
 use crate::ring_key::Kind;
 use crate::shared::Shared;
 
@@ -16,8 +17,6 @@ const HELD_MAX: usize = 4096;
 pub(super) struct HeldClients {
     /// Nothing has been read from them.
     held: Vec<(Kind, OwnedFd)>,
-    /// The last value of [`UserSync::logouts`](crate::shared::UserSync::logouts).
-    logouts: u64,
 }
 
 impl HeldClients {
@@ -27,10 +26,11 @@ impl HeldClients {
         kind: Kind,
         fd: OwnedFd,
         standing: Standing,
+        freshness: Freshness,
         shared: &Shared,
     ) -> Option<OwnedFd> {
         let is_client = matches!(kind, Kind::PlainListener | Kind::CoreListener);
-        if !is_client || (standing >= Standing::Alone && !shared.user_sync.holds_clients()) {
+        if !is_client || (standing >= Standing::Alone && !shared.holds_logins(freshness)) {
             return Some(fd);
         }
         let room = shared.client_limit.room().div_ceil(shared.config.cores.len());
@@ -41,14 +41,13 @@ impl HeldClients {
     }
 
     /// The connections that need not wait any longer.
-    pub(super) fn release(&mut self, standing: Standing, shared: &Shared) -> Vec<(Kind, OwnedFd)> {
-        let waits = standing == Standing::Asking || shared.user_sync.holds_clients();
+    pub(super) fn release(
+        &mut self,
+        standing: Standing,
+        freshness: Freshness,
+        shared: &Shared,
+    ) -> Vec<(Kind, OwnedFd)> {
+        let waits = standing == Standing::Asking || shared.holds_logins(freshness);
         if waits { Vec::new() } else { std::mem::take(&mut self.held) }
-    }
-
-    /// Whether all connections must be closed, because old users have admitted them.
-    pub(super) fn take_logout(&mut self, shared: &Shared) -> bool {
-        let logouts = shared.user_sync.logouts();
-        std::mem::replace(&mut self.logouts, logouts) < logouts
     }
 }

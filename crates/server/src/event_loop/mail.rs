@@ -29,8 +29,10 @@ impl EventLoop {
         }
         // It came while events were handled: its commands get this time, and its relay may have
         // admitted a node that is new.
-        *now = self.read_clocks().wall();
+        let reading = self.read_clocks();
+        *now = reading.wall();
         self.follow_layout()?;
+        self.check_lease(&reading);
         for (from, mail) in mail {
             match mail {
                 Mail::Relayed(it) => {

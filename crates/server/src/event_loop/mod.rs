@@ -7,7 +7,7 @@
 mod arrivals;
 mod clock_warnings;
 mod cluster;
-mod documents;
+mod copies;
 mod effects;
 mod failover;
 mod held_clients;
@@ -27,16 +27,16 @@ use coracle_ring::{Event, ListenerId, Ring, SocketId};
 use coracle_setup::fatal::{Exit, Fatal};
 
 use self::clock_warnings::ClockWarnings;
+use self::copies::LeaseView;
 use self::held_clients::HeldClients;
 use self::memory::CoreMemory;
 use self::shutdown::Shutdown;
 use self::slowness::Slowness;
 use self::unknown_entries::UnknownEntries;
 use crate::clients::tracking::table::Tracking;
-use crate::clients::{
-    self, Changes, Clients, Feeds, KeyStats, LibraryChecks, Meter, Monitors, PubSub,
-};
+use crate::clients::{self, Changes, Clients, Feeds, KeyStats, Meter, Monitors, PubSub};
 use crate::clock::Reading;
+use crate::copies::Keeper;
 use crate::peers::{self, Peers};
 use crate::ring_key::{Kind, split};
 use crate::scripts::on_core::CoreInterpreter;
@@ -66,7 +66,9 @@ pub(crate) struct EventLoop {
     clients: Clients,
     held_clients: HeldClients,
     changes: Changes,
-    library_checks: LibraryChecks,
+    lease: LeaseView,
+    /// Only on the core that would hold the controller.
+    keeper: Option<Keeper>,
     pubsub: PubSub,
     monitors: Monitors,
     key_stats: KeyStats,
@@ -116,6 +118,7 @@ impl EventLoop {
             script_tasks: shared.scripts.task_queue(ring.waker()),
             interpreter: CoreInterpreter::new(&shared.scripts, &shared.users),
             pubsub: PubSub::new(core.config().addr, &shared, &core.config().map),
+            keeper: core.config().is_controller_core().then(|| Keeper::new(&core, config)),
             feeds: Feeds::new(config.values().raft_tick_ms),
             tracking: Tracking::new(config.client_memory_per_core_bytes() / 4),
             ring,
@@ -128,7 +131,7 @@ impl EventLoop {
             ),
             held_clients: HeldClients::default(),
             changes: Changes::default(),
-            library_checks: LibraryChecks::default(),
+            lease: LeaseView::default(),
             monitors: Monitors::default(),
             key_stats: KeyStats::default(),
             meter,
@@ -157,10 +160,10 @@ impl EventLoop {
         let mut next_tick = Instant::now() + self.tick;
         loop {
             self.wait(next_tick, &mut events)?;
-            let mut now = self.read_clocks().wall();
+            let reading = self.read_clocks();
+            let mut now = reading.wall();
             self.follow_layout()?;
-            self.feeds.set_classes(self.shared.settings.notify_keyspace_events(), &mut self.core);
-            self.with_clients(now, Clients::follow_users);
+            self.follow_copies(&reading);
             let mut count = 0;
             for event in events.drain(..) {
                 if count == EVENTS_TURN_MAX {
@@ -181,7 +184,7 @@ impl EventLoop {
             if instant >= next_tick {
                 // Missed ticks are not made up for: for this node that time did not pass.
                 next_tick = instant + self.tick;
-                self.tick_documents(now)?;
+                self.tick_copies(now)?;
                 self.with_peers(Peers::tick_conflicts)?;
                 now = self.on_tick();
             }
@@ -328,10 +331,17 @@ impl EventLoop {
 
     /// Delivers the messages that have arrived, and queues the frames of the broadcast.
     fn run_pubsub(&mut self, now: WallMillis) {
+        let mut concerns_lease = false;
         for (from, frame) in self.peers.take_broadcasts() {
-            if !self.monitors.receive(from, &frame) {
+            let keeper = self.keeper.as_mut();
+            if keeper.is_some_and(|it| it.receive(from, &frame, &self.shared.copies)) {
+                concerns_lease = true;
+            } else if !self.monitors.receive(from, &frame) {
                 self.pubsub.receive(from, frame);
             }
+        }
+        if concerns_lease {
+            self.answer_asks();
         }
         // Before a poll is answered, because `MONITOR` may return then.
         self.interpreter.set_traced(self.monitors.recorder.is_on(), &self.shared.scripts);
@@ -341,6 +351,9 @@ impl EventLoop {
         });
         if !self.pubsub.has_work() && !self.monitors.has_sends() {
             return;
+        }
+        if self.pubsub.take_pause_news() {
+            self.renew_lease(false);
         }
         for (to, frame) in self.pubsub.take_sends().chain(self.monitors.take_sends()) {
             if to.node == self.me.node {
@@ -373,7 +386,7 @@ impl EventLoop {
             trace,
             script_tasks,
             changes,
-            library_checks: &mut self.library_checks,
+            freshness: self.lease.freshness,
             now,
         };
         act(&mut self.clients, &mut self.ring, &mut context)
@@ -410,7 +423,8 @@ impl EventLoop {
     /// Returns the time that the engine has afterwards.
     fn on_tick(&mut self) -> WallMillis {
         self.ticks += 1;
-        failover::tick(self.ticks, &mut self.core, &self.clients, &self.shared);
+        let freshness = self.lease.freshness;
+        failover::tick(self.ticks, freshness, &mut self.core, &self.clients, &self.shared);
         cluster::tick(&mut self.core, &self.shared);
         // The core compares the two clocks, and the turn may have stalled since they were read.
         let reading = self.read_clocks();

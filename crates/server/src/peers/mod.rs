@@ -26,7 +26,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Instant;
 
-use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage};
+use coracle_engine::{ClusterMap, Core, CoreAddr, FeatureLevel, PeerMessage};
 use coracle_net::admission::Refusals;
 use coracle_net::peers::StartHistory;
 use coracle_net::relay::Relay;
@@ -151,6 +151,11 @@ impl Peers {
     /// together.
     pub(crate) fn reaches(&self, core: CoreAddr) -> bool {
         self.out_links.reaches(core)
+    }
+
+    /// Whether such a core also reads the messages of `copies`.
+    pub(crate) fn knows_leases(&self, core: CoreAddr) -> bool {
+        self.reaches(core) && self.out_links.level_of(core) >= Some(FeatureLevel::V8)
     }
 
     /// Takes the results of background work: starts that are durable now, hosts that were looked

@@ -42,10 +42,6 @@ impl<'a> FunctionCall<'a> {
         Self { version: libraries.stored().version, found: libraries.find(args[1]), spec, args }
     }
 
-    pub(crate) const fn is_known(&self) -> bool {
-        self.found.is_some()
-    }
-
     /// Builds the command that calls the function for `caller`.
     pub(crate) fn decode(&self, caller: Caller) -> Result<Command, Failure> {
         let (key_count, is_read_only) = self.check(caller)?;

@@ -12,7 +12,7 @@ use super::monitor::Monitor;
 use super::view::View;
 use crate::access::{Identity, authorize};
 use crate::admin::Logins;
-use crate::clock::wall;
+use crate::clock::{boot_ms, wall};
 use crate::denials::Place;
 use crate::shared::Shared;
 
@@ -66,7 +66,8 @@ async fn check_right(
     login: Option<&[Vec<u8>; 2]>,
     client: SocketAddr,
 ) -> Result<(), Reply> {
-    if shared.user_sync.holds_clients() {
+    let is_stale = boot_ms() >= shared.copies.current_until_ms();
+    if (is_stale || shared.copies.holds_logins()) && shared.may_have_users() {
         return Err(Reply::error("TRYAGAIN this node does not know the newest users yet"));
     }
     let (users, delays, denials) = (&shared.users, &shared.login_delays, &shared.denials);

@@ -2,19 +2,15 @@
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
 mod client_limit;
-mod document_sync;
 mod failover;
 mod groups;
 mod health;
 mod layouts;
-mod library_sync;
 mod replication;
 mod sample;
 mod service;
-mod settings_sync;
 mod standings;
 mod stop;
-mod user_sync;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
@@ -30,16 +26,14 @@ use coracle_setup::logging::DroppedLines;
 use coracle_setup::password::PeerSecrets;
 
 use self::client_limit::ClientLimit;
-use self::document_sync::DocumentSync;
 use self::failover::Failover;
-use self::library_sync::LibrarySync;
 use self::sample::Neighbours;
 use self::service::Pulse;
-use self::settings_sync::SettingsSync;
 use self::standings::Standings;
 use crate::admin::{ClientUse, CoreQueries, LoginDelays, NodeStats, ProcessUse, Settings, Timings};
 use crate::broadcast::Filter;
-use crate::clock::{thread_cpu, wall};
+use crate::clock::{boot_ms, thread_cpu, wall};
+use crate::copies::{Copies, DocumentSync, Freshness};
 use crate::denials::Denials;
 use crate::memory::NodeMemory;
 use crate::mutex::lock;
@@ -55,7 +49,6 @@ pub(crate) use self::layouts::{Layouts, News};
 pub(crate) use self::sample::{CoreSample, Sample};
 pub(crate) use self::service::Service;
 pub(crate) use self::stop::{POPS_MAX, Phase, RESIGN_MAX, Stop};
-pub(crate) use self::user_sync::UserSync;
 
 /// A group may be without a leader for this many of the shortest election timeouts before that is
 /// logged and reported: no start and no failover takes as long.
@@ -92,9 +85,7 @@ struct Rate {
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) layouts: Layouts,
-    pub(crate) user_sync: UserSync,
-    pub(crate) settings_sync: SettingsSync,
-    pub(crate) library_sync: LibrarySync,
+    pub(crate) copies: Copies,
     has_peer: AtomicBool,
     pub(crate) standings: Standings,
     pub(crate) client_limit: ClientLimit,
@@ -153,8 +144,7 @@ impl Shared {
             client_limit: ClientLimit::new(&config),
             cores: (0..core_count).map(|_| Published::default()).collect(),
             settings: Settings::new(&config, Arc::clone(&timings)),
-            settings_sync: SettingsSync::new(core_count),
-            library_sync: LibrarySync::default(),
+            copies: Copies::new(core_count, &map),
             timings,
             scripts: Scripts::new(&config),
             users: CurrentUsers::new(config.password.as_ref()),
@@ -167,7 +157,6 @@ impl Shared {
             login_delays: LoginDelays::default(),
             core_queries: CoreQueries::new(core_count),
             layouts: Layouts::new(map),
-            user_sync: UserSync::default(),
             has_peer: AtomicBool::new(false),
             standings: Standings::new(core_count),
             subscriptions: Arc::new(Filter::new(core_count.into())),
@@ -188,11 +177,18 @@ impl Shared {
     }
 
     pub(crate) const fn document(&self, document: Document) -> &DocumentSync {
-        match document {
-            Document::Users => &self.user_sync.document,
-            Document::Libraries => &self.library_sync.document,
-            _ => &self.settings_sync.document,
-        }
+        self.copies.document(document)
+    }
+
+    /// Whether the cluster has stored users, or could have.
+    pub(crate) fn may_have_users(&self) -> bool {
+        self.users.current().version() > 0 || self.peer_secrets().is_separate()
+    }
+
+    /// Whether logins on a core wait for newer users. That is brief, because an operator must be
+    /// able to log in without a majority.
+    pub(crate) fn holds_logins(&self, freshness: Freshness) -> bool {
+        (freshness == Freshness::Lapsed || self.copies.holds_logins()) && self.may_have_users()
     }
 
     /// Whether another node has admitted this one since it started.
@@ -369,6 +365,8 @@ impl Shared {
             functions: self.scripts.libraries().current().function_count() as u64,
             process: ProcessUse::now(),
             health,
+            pause: self.copies.pause.remainder(),
+            has_lease: boot_ms() < self.copies.current_until_ms(),
             tls: self.tls_counts(),
             is_disk_nearly_full: self.services().flatten().any(|it| it.is_disk_nearly_full),
             is_memory_full: self.services().flatten().any(|it| it.is_memory_full),

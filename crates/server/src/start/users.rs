@@ -12,7 +12,6 @@ pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
     // The password may have changed while the node has waited for its cluster.
     shared.users.follow(shared.config.security.password_file());
     let (saved, is_separate) = (file.read()?, shared.peer_secrets().is_separate());
-    let may_have_users = saved.is_some() || is_separate;
     if let Some(users) = saved {
         if !is_separate {
             tracing::warn!(
@@ -22,9 +21,6 @@ pub(super) fn load(shared: &Shared, file: &UsersFile) -> Result<(), Fatal> {
             );
         }
         put_in_force(shared, users);
-    }
-    if may_have_users {
-        shared.user_sync.doubt();
     }
     Ok(())
 }

@@ -6,6 +6,7 @@
 //! Not here: acting on the verdict (`dispatch`), and the order of the commands in the engine.
 
 mod in_multi;
+mod stale;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ use super::state::ClientState;
 use super::transaction::{ABORTED, is_broadcast};
 use crate::access::{authorize, is_closed_by_load, refusal_by_load};
 use crate::call::Call;
+use crate::copies::Freshness;
 use crate::failure::Failure;
 
 /// What becomes of a command.
@@ -34,6 +36,8 @@ pub(super) enum Verdict {
     /// It has lost a right while it waited, so its connection is closed.
     Close,
     Refuse(Failure),
+    /// The node has been without the lease on its copies for too long.
+    Stale,
     Wait(Reason),
     /// The open transaction keeps it.
     Queue,
@@ -64,10 +68,13 @@ pub(super) struct Sender<'a> {
 
 /// What it sees of the node. Most commands need little of it.
 pub(super) trait NodeState {
+    fn freshness(&self) -> Freshness;
+    /// Whether logins wait for newer users.
+    fn holds_logins(&self) -> bool;
     /// During a `CLIENT PAUSE`, whether that is of the kind `ALL`.
     fn pause(&self) -> Option<bool>;
     fn is_stopping(&self) -> bool;
-    /// Whether the node has just started, and may not know the settings.
+    /// Whether the node has just started, and may lack settings or libraries.
     fn lacks_settings(&self) -> bool;
     /// The restore or import that holds the cluster.
     fn loader(&self) -> Option<u64>;
@@ -113,6 +120,9 @@ impl<N: NodeState> Admission<'_, N> {
     #[inline]
     fn decide(&self, progress: &Progress) -> Result<Verdict, Verdict> {
         let (treatment, node) = (self.call.treatment, self.node);
+        if node.freshness() != Freshness::Current {
+            self.check_stale()?;
+        }
         self.check_rights(progress)?;
         wait_if(self.is_paused(), Reason::Paused)?;
         wait_if(self.follows_earlier_commands(), Reason::EarlierReplies)?;
@@ -159,6 +169,8 @@ impl<N: NodeState> Admission<'_, N> {
             self.call.spec.accepts(self.call.count)
                 && self.call.treatment.paused_by != PausedBy::Nothing
                 && (is_all || self.may_write())
+                // Such a node takes no `CLIENT UNPAUSE`, and nothing but commands for diagnosis.
+                && self.node.freshness() != Freshness::Overdue
         })
     }
 

@@ -61,6 +61,16 @@ impl Scene {
 }
 
 impl NodeState for Scene {
+    fn freshness(&self) -> Freshness {
+        use Freshness::*;
+        let all = [("lapsed", Lapsed), ("stale", Stale), ("overdue", Overdue)];
+        all.into_iter().find(|(word, _)| self.has(word)).map_or(Current, |it| it.1)
+    }
+
+    fn holds_logins(&self) -> bool {
+        self.has("lapsed")
+    }
+
     fn pause(&self) -> Option<bool> {
         self.has("paused").then(|| self.has("all"))
     }
@@ -117,6 +127,20 @@ fn a_call_that_has_waited_is_authorized_again_if_its_user_has_changed() {
         ("waited decoded", "DEL k", "Run(Engine)"),
         ("waited decoded paused", "DEL k", "Paused"),
     ]);
+}
+
+#[test]
+fn without_a_lease_only_commands_for_diagnosis_pass() {
+    let held = "GET k;FCALL f 0;EXEC;WATCH k;PUBLISH c m;SUBSCRIBE c;MONITOR;CONFIG GET x;ACL LIST;\
+                SLOWLOG GET;CLUSTER GETKEYSINSLOT 1 1;KV.CONFIG SET x;CLIENT UNPAUSE";
+    for line in held.split(';') {
+        check(&[("stale", line, "Copies"), ("reader lapsed", line, "Copies")]);
+        check(&[("overdue", line, "Stale")]);
+    }
+    for line in ["PING", "INFO", "KV.STATUS", "KV.CONFIG GET", "CLUSTER NODES", "MULTI"] {
+        check(&[("lapsed", line, "Run"), ("overdue paused all", line, "Run")]);
+    }
+    check(&[("lapsed", "AUTH a", "Copies"), ("stale", "AUTH a", "Run")]);
 }
 
 #[test]

@@ -1,8 +1,7 @@
-//! Gives connections what workers and the controller have found out about libraries.
+//! Gives connections what workers have found out about libraries.
 
 use coracle_engine::{Reply, Token};
 
-use super::library_checks;
 use crate::clients::context::Context;
 use crate::clients::{Clients, changes};
 use crate::scripts::LibraryChange;
@@ -19,24 +18,6 @@ impl Clients {
         match result {
             Ok(change) => changes::begin_for_libraries(token, change, author, context),
             Err(refusal) => self.reply(token, refusal, context),
-        }
-    }
-
-    /// Takes the engine's reply with [`library_checks::TOKEN`].
-    pub(in crate::clients) fn library_version_read(
-        &mut self,
-        reply: &Reply,
-        context: &mut Context<'_>,
-    ) {
-        if library_checks::answered(reply, context) {
-            self.end_library_checks(context);
-        }
-    }
-
-    /// Wakes the commands whose wait for libraries is over. It is due with each tick.
-    pub(in crate::clients) fn end_library_checks(&mut self, context: &mut Context<'_>) {
-        for (client, is_current) in library_checks::take_finished(context) {
-            self.wake(client, |waiting| waiting.end_library_check(is_current));
         }
     }
 }

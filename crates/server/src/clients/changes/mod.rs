@@ -1,11 +1,10 @@
 //! Stores the changes of documents that this core's clients ask for, one after the other.
 //!
 //! Each reads the newest version of its document from the controller, and stores the next one by
-//! compare-and-set. If another core came first, it begins again. Its reply waits until all
-//! reachable nodes use that version. The connection takes no other command meanwhile.
+//! compare-and-set. If another core came first, it begins again. Its reply waits until no
+//! node serves by an older version (`copies`). The connection takes no other command meanwhile.
 
 pub(super) mod abandon;
-pub(super) mod library_checks;
 mod library_results;
 
 use std::collections::{HashMap, VecDeque};
@@ -24,20 +23,21 @@ use self::abandon::Abandon;
 use super::context::Context;
 use crate::admin::{Changed, SettingsChange, UserChange};
 use crate::audit::Entry;
+use crate::copies::Subject;
 use crate::scripts::LibraryChange;
 
 /// Changes that one core may have under way.
 const OPEN_MAX: usize = 256;
 /// How long after its arrival a change may begin another attempt.
 const RETRY_MAX: Duration = Duration::from_secs(10);
-/// How long the nodes may take to save a change.
+/// How long the nodes may take to save a change, or their leases to end.
 const SPREAD_MAX: Duration = Duration::from_secs(5);
 /// The engine's name for this queue. No connection has it.
 const CLIENT: ClientId = ClientId(0);
 /// Marks the engine's replies to this queue.
 pub(super) const TOKEN: Token = Token(u64::MAX);
 /// Marks its reply to the end of a load.
-pub(super) const ABANDON_TOKEN: Token = Token(TOKEN.0 - 2);
+pub(super) const ABANDON_TOKEN: Token = Token(TOKEN.0 - 1);
 
 /// What a client wants to have stored.
 pub(super) enum Change {
@@ -95,7 +95,7 @@ struct Queued {
 /// A change that is stored.
 struct Spreading {
     waiter: Waiter,
-    document: Document,
+    subject: Subject,
     version: u64,
     reply: Reply,
     deadline: Instant,
@@ -177,27 +177,40 @@ pub(super) fn answered(answer: Reply, context: &mut Context<'_>) {
             if let Change::Settings(change) = change {
                 change.finish(&context.shared.memory, &context.shared.settings);
             }
-            let deadline = Instant::now() + SPREAD_MAX;
-            changes.spreading.push(Spreading { waiter, document, version, reply, deadline });
+            let (subject, deadline) = (Subject::Document(document), Instant::now() + SPREAD_MAX);
+            changes.spreading.push(Spreading { waiter, subject, version, reply, deadline });
         }
         Err(refusal) => changes.refused.push((waiter, refusal)),
     }
     attempt(context);
 }
 
+/// Has a change of the pause answered once it holds. A connection has at most one.
+pub(super) fn await_pause(token: Token, version: u64, context: &mut Context<'_>) {
+    let (waiter, subject, deadline) = ((token, None), Subject::Pause, Instant::now() + SPREAD_MAX);
+    context.changes.spreading.push(Spreading {
+        waiter,
+        subject,
+        version,
+        reply: Reply::OK,
+        deadline,
+    });
+}
+
 /// The replies that are due. Called at each tick.
 pub(super) fn take_finished(context: &mut Context<'_>) -> Vec<(Token, Reply)> {
     let mut finished = std::mem::take(&mut context.changes.refused);
     context.changes.spreading.retain(|change| {
-        let Spreading { waiter, document, version, deadline, .. } = *change;
-        let reply = match context.shared.document(document).behind(version, context.me.node) {
-            None => change.reply.clone(),
-            Some(_) if Instant::now() < deadline => return true,
-            Some(_) if matches!(change.reply, Reply::Error(_)) => change.reply.clone(),
-            Some(node) => Reply::Error(format!(
-                "ERR the change is stored, but node {} still uses older {document}; its log says \
-                 why",
-                node.get()
+        let Spreading { waiter, subject, version, deadline, .. } = *change;
+        let holds = context.shared.copies.holds(subject, version);
+        if !holds && Instant::now() < deadline {
+            return true;
+        }
+        let reply = match holds || matches!(change.reply, Reply::Error(_)) {
+            true => change.reply.clone(),
+            false => Reply::Error(format!(
+                "ERR the change is stored, but nodes that do not answer or cannot save it may \
+                 still use older {subject}; see 'coracle ctl status'"
             )),
         };
         finished.push((waiter, reply));

@@ -55,11 +55,6 @@ impl Clients {
         }
     }
 
-    /// Closes all connections, so that their clients log in again.
-    pub(crate) fn close_all(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        self.kill(&Filter::default(), ring, context);
-    }
-
     /// Closes connections, and returns their number.
     fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
         let mut count = 0;

@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use coracle_engine::command::{CommandId, Reach};
+use coracle_engine::command::Reach;
 
 use super::waiting::{Begun, Body, Progress, Reason, Waiting};
 use super::{functions, keyless, multi, on_keys, refusals, scripts};
@@ -13,11 +13,12 @@ use crate::clients::admission::{Handler, NodeState, Sender, Verdict, admit};
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
 use crate::clients::large;
-use crate::clients::lifecycle::Closing;
+use crate::clients::lifecycle::{Closing, stale};
 use crate::clients::memory::budget::ClientMemory;
 use crate::clients::packed::Packed;
 use crate::clients::pubsub::{ScriptMessages, commands as pubsub};
 use crate::clients::tracking::commands as tracking;
+use crate::copies::Freshness;
 use crate::shared::Phase;
 
 /// More arguments than a line for monitors has room for.
@@ -118,7 +119,13 @@ fn enter(
 ) -> Begun {
     let Connection { state, life, replies, script_messages, .. } = &*connection;
     let verdict = admit(call, progress, Sender { state, life, replies, script_messages }, context);
-    if !matches!(verdict, Verdict::Deny(_) | Verdict::Close | Verdict::Wait(Reason::Authorizing)) {
+    if !matches!(
+        verdict,
+        Verdict::Deny(_)
+            | Verdict::Close
+            | Verdict::Stale
+            | Verdict::Wait(Reason::Authorizing | Reason::Copies)
+    ) {
         progress.authorized_at = Some(state.rights_generation);
         if !std::mem::replace(&mut progress.was_allowed, true) && context.monitors.recorder.is_on()
         {
@@ -136,16 +143,12 @@ fn enter(
         Verdict::Run(Handler::PubSub) => pubsub::execute(connection, call, progress, context)?,
         Verdict::Run(Handler::Tracking) => tracking::execute(connection, call, progress, context)?,
         Verdict::Run(Handler::ScriptCache) => scripts::manage(connection, call, progress, context)?,
-        Verdict::Run(Handler::Libraries) => functions::manage(connection, call, progress, context)?,
+        Verdict::Run(Handler::Libraries) => functions::manage(connection, call, context),
         Verdict::Run(Handler::Node) => keyless::run(connection, call, context),
         Verdict::Queue => multi::queue(connection, call, progress, memory, context)?,
         Verdict::Wait(reason) => return Err(reason),
-        Verdict::Refuse(failure) => {
-            if call.id == CommandId::Watch {
-                connection.state.transaction.miss_watch(connection.state.selection, call);
-            }
-            refusals::refuse(connection, call, failure, context);
-        }
+        Verdict::Refuse(failure) => refusals::refuse_unbegun(connection, call, failure, context),
+        Verdict::Stale => stale::refuse(connection, call, context),
         Verdict::Deny(failure) => refusals::deny(connection, call, failure, context),
         Verdict::Close => connection.drop_waiting(Closing::Killed),
     }
@@ -195,8 +198,17 @@ fn show_to_monitors(
 
 impl NodeState for Context<'_> {
     #[inline]
+    fn freshness(&self) -> Freshness {
+        self.freshness
+    }
+
+    fn holds_logins(&self) -> bool {
+        self.shared.holds_logins(self.freshness)
+    }
+
+    #[inline]
     fn pause(&self) -> Option<bool> {
-        self.pubsub.pause()
+        self.shared.copies.pause.mode()
     }
 
     fn is_stopping(&self) -> bool {
@@ -204,7 +216,7 @@ impl NodeState for Context<'_> {
     }
 
     fn lacks_settings(&self) -> bool {
-        self.shared.settings_sync.is_in_doubt()
+        self.shared.copies.holds_commands()
     }
 
     #[inline]

@@ -15,7 +15,7 @@ use crate::clients::changes::abandon::Abandon;
 use crate::clients::changes::{self, Change};
 use crate::clients::connection::Connection;
 use crate::clients::context::Context;
-use crate::clients::lifecycle::{Closing, stopping};
+use crate::clients::lifecycle::{Closing, stale, stopping};
 use crate::clients::output::large_replies::OnKeys;
 use crate::clients::pubsub::{commands as pubsub, key_counts};
 use crate::clients::state::ClientState;
@@ -36,6 +36,9 @@ pub(crate) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
     }
     let order = connection.state.order;
     let outcome = execute(call, &mut connection.state, context);
+    if matches!(call.id, CommandId::Auth | CommandId::Hello | CommandId::Reset) {
+        stale::note_login(&mut connection.state, context);
+    }
     if connection.state.order != order {
         context.core.set_pipeline_order(connection.client(), connection.state.order);
     }
@@ -92,7 +95,8 @@ pub(crate) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
         }
         Outcome::Monitor => context.monitors.add(connection),
         Outcome::Pause(change) => {
-            context.pubsub.change_pause(connection.expect_exclusive(), change, context.now);
+            let token = connection.expect_exclusive();
+            context.pubsub.change_pause(token, change, context.now, &context.shared.copies);
         }
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();

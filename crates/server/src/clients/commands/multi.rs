@@ -40,8 +40,7 @@ pub(crate) fn queue(
         };
         validated.and_then(|it| connection.state.transaction.push_validated(caller, call, it))
     } else if matches!(call.spec.id, CommandId::Function | CommandId::FCall | CommandId::FCallRo) {
-        functions::prepare(connection, call, progress, context)?
-            .and_then(|()| take(connection, call))
+        functions::check(connection, call, context).and_then(|()| take(connection, call))
     } else if call.treatment.in_multi != InMulti::Committed {
         scripts::look_up(connection, call, progress, context)?;
         // A queued `EVALSHA` looks for its script at once, so a queued load caches it at once.

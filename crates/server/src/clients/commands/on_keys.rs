@@ -40,7 +40,7 @@ pub(crate) fn run(
     } else if call.spec.scope != Scope::Script {
         exec::decode(caller, call.spec, call.args, now)
     } else if is_function_call(call.spec) {
-        functions::decode(connection, call, progress, context)?
+        functions::decode(connection, call, context)
     } else {
         let decode =
             |_: &mut Connection, call: &Call<'_>| exec::decode(caller, call.spec, call.args, now);

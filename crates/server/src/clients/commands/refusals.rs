@@ -41,6 +41,20 @@ pub(crate) fn refuse(
     }
 }
 
+/// As [`refuse`], for one that has not reached its handler.
+#[cold]
+pub(crate) fn refuse_unbegun(
+    connection: &mut Connection,
+    call: &Call<'_>,
+    failure: Failure,
+    context: &Context<'_>,
+) {
+    if call.id == CommandId::Watch {
+        connection.state.transaction.miss_watch(connection.state.selection, call);
+    }
+    refuse(connection, call, failure, context);
+}
+
 /// Answers a command on keys that Redis would have executed. Within a transaction it is the refusal
 /// of `EXEC` that stops the pipeline.
 pub(crate) fn refuse_for_limit(connection: &mut Connection, reply: Reply) {

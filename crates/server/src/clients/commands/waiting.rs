@@ -15,6 +15,8 @@ use crate::failure::Failure;
 #[derive(Debug)]
 pub(crate) enum Reason {
     // Admission finds the end of these.
+    /// The lease on the node's copies.
+    Copies,
     Paused,
     EarlierReplies,
     /// A worker takes a job with one command and records it with another, so pops end a while
@@ -31,8 +33,6 @@ pub(crate) enum Reason {
     LoginDelay(Instant),
     /// The other nodes are asked for its script.
     ScriptLookup,
-    /// The controller is asked for the version of the libraries, and the node gets that.
-    Libraries,
     /// The cores are asked for the target of its `REDIRECT`. The wait for the feeds follows.
     TargetSearch(Wait),
     Feeds(Wait),
@@ -53,15 +53,13 @@ pub(crate) struct Progress {
     pub(crate) body: Option<Box<Body>>,
 }
 
-/// The result of a command's login delay, script lookup, or wait for libraries or feeds. None has
-/// two of them.
+/// The result of a command's login delay, script lookup, or wait for feeds. None has two of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Preparation {
     #[default]
     None,
     Done,
     NoTarget,
-    NoLibraries,
 }
 
 /// A large command, as far as threads have got with it.
@@ -114,7 +112,7 @@ impl Waiting {
         }
         matches!(
             self.reason,
-            None | Some(Paused | EarlierReplies | NodeStopping | Settings | Broadcast)
+            None | Some(Copies | Paused | EarlierReplies | NodeStopping | Settings | Broadcast)
         )
     }
 
@@ -130,12 +128,6 @@ impl Waiting {
     pub(crate) fn end_script_lookup(&mut self) {
         if matches!(self.reason, Some(Reason::ScriptLookup)) {
             self.end(Preparation::Done);
-        }
-    }
-
-    pub(crate) fn end_library_check(&mut self, is_current: bool) {
-        if matches!(self.reason, Some(Reason::Libraries)) {
-            self.end(if is_current { Preparation::Done } else { Preparation::NoLibraries });
         }
     }
 

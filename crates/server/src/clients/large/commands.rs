@@ -87,7 +87,7 @@ pub(crate) fn decode(
 ) -> Result<Body, Reason> {
     look_up(connection, call, progress, context)?;
     if is_function_call(call.spec)
-        && let Err(failure) = functions::prepare(connection, call, progress, context)?
+        && let Err(failure) = functions::check(connection, call, context)
     {
         let is_queued = connection.state.transaction.is_open();
         return Ok(if is_queued {

@@ -39,6 +39,11 @@ fn follow(connection: &mut Connection, users: &Users) -> bool {
         return false;
     };
     let has_changed = old != new;
+    if has_changed && state.is_provisional {
+        // Its password may be gone.
+        state.user = Identity::Anonymous;
+        return false;
+    }
     state.user = Identity::of(new);
     if !has_changed {
         return true;

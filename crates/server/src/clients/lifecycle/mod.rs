@@ -6,9 +6,11 @@
 mod changed_rights;
 mod cut_off;
 mod disconnects;
+mod doubts;
 pub(super) mod draining;
 mod overflow;
 mod planned_stop;
+pub(super) mod stale;
 pub(super) mod stopping;
 pub(super) mod timeouts;
 

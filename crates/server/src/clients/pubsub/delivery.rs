@@ -15,7 +15,7 @@ use super::fragments::FRAGMENT;
 use super::invalidations::{FIND, INVALIDATE};
 use super::queries::{self, answer_of};
 use super::script_messages::ScriptMessage;
-use super::{Delivery, PubSub, pause_state, script_queries, sharing};
+use super::{Delivery, PubSub, pause, script_queries, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
@@ -126,7 +126,7 @@ impl Clients {
             _ => {
                 let args: Vec<_> = first.into_iter().chain(words).collect();
                 let answer = match name {
-                    pause_state::NAME => self.answer_pause(&args, &mut context.pubsub.pause),
+                    pause::NAME => self.answer_pause(&args, context),
                     b"client|list" => self.list(&args, steps, context),
                     FIND | INVALIDATE => self.answer_for_target(&item, context.pubsub),
                     _ if name.starts_with(sharing::PREFIX) => sharing::answer(&item, context),

@@ -23,14 +23,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
 
 use coracle_engine::command::Reach;
 use coracle_engine::{ClusterMap, CoreAddr, NodeQuery, PeerMessage, Publication, Reply, Token};
 use coracle_ring::Chunk;
 
 use self::fragments::{Outbox, Outgoing, Reassembly, WHOLE_BYTES_MAX};
-use self::pause_state::Pause;
+use self::pause_state::{Draining, Pausing};
 use self::queries::{Merge, Request};
 use self::script_messages::ScriptMessage;
 use super::output::pushes::{Backlog, Piece};
@@ -66,8 +65,8 @@ enum Waiter {
     TargetSearch((usize, u64)),
     /// Such a client has an invalidation for the target with this id.
     Redirect((usize, u64), u64),
-    /// `CLIENT PAUSE` or `UNPAUSE`, with its deadline.
-    Pause(Token, Instant),
+    /// `CLIENT PAUSE` or `UNPAUSE`.
+    Pause(Pausing),
 }
 
 /// The state of [`sharing`].
@@ -103,7 +102,7 @@ pub(crate) struct PubSub {
     /// The targets of redirects by id, each with its slot and the cores of its trackers.
     targets: BTreeMap<u64, (usize, BTreeSet<CoreAddr>)>,
     sharing: Sharing,
-    pause: Pause,
+    pause: Draining,
     /// The message that is being delivered, if that takes several turns.
     delivery: Option<Delivery>,
     backlog: Backlog,
@@ -140,7 +139,7 @@ impl PubSub {
             index: Index::new(memory / 2, filter(), me.core),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
-            pause: Pause::default(),
+            pause: Draining::default(),
             delivery: None,
             backlog: Backlog::default(),
             backlog_bytes_max: memory,
@@ -229,6 +228,11 @@ impl PubSub {
             }
     }
 
+    /// Whether the connection with this id gets the invalidations of others.
+    pub(super) fn is_target(&self, id: u64) -> bool {
+        self.targets.contains_key(&id)
+    }
+
     /// Has the connection in this slot looked at once that may have changed.
     pub(super) fn wake_with_room(&mut self, slot: usize) {
         self.held.insert(slot);
@@ -277,9 +281,9 @@ impl PubSub {
             Waiter::Nobody
             | Waiter::Scripts(_)
             | Waiter::SentinelPorts
+            | Waiter::Pause(_)
             | Waiter::TargetSearch(_)
             | Waiter::Redirect(..) => return None,
-            Waiter::Pause(token, deadline) => return self.pause_answered(token, deadline, answers),
             Waiter::KeyCounts(token, text) => {
                 return Some((token, queries::with_key_counts(text, answers)));
             }

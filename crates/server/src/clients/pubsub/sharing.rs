@@ -13,7 +13,7 @@ use coracle_script::Sha;
 
 use super::fragments::Outgoing;
 use super::queries::answer_of;
-use super::{PubSub, Waiter, key_counts, script_queries};
+use super::{PubSub, Waiter, key_counts, pause, script_queries};
 use crate::broadcast::{Item, Kind, strings};
 use crate::clients::commands::waiting::Waiting;
 use crate::clients::{Clients, Context};
@@ -115,6 +115,11 @@ impl Clients {
                         let node = NodeId::new(u32::from_le_bytes([a, b, c, d]));
                         context.shared.note_sentinel_port(node, u16::from_le_bytes([low, high]));
                     }
+                }
+            }
+            Waiter::Pause(pausing) => {
+                if let Some((token, reply)) = pause::answered(pausing, answers, context) {
+                    self.reply(token, reply, context);
                 }
             }
             Waiter::TargetSearch(client) => {

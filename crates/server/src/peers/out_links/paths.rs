@@ -1,6 +1,6 @@
 //! Which link carries the messages for a core: its own, or that to a relay (`net::relay`).
 
-use coracle_engine::{ClusterMap, CoreAddr};
+use coracle_engine::{ClusterMap, CoreAddr, FeatureLevel};
 use coracle_net::relay;
 
 use super::{Addresses, OutLink, OutLinks, address, redial_ticks_max};
@@ -38,6 +38,11 @@ impl OutLinks {
         let to = self.target(index);
         let behind = self.relays.iter().filter(move |(_, relay)| **relay == to);
         [to].into_iter().chain(behind.map(|(&core, _)| core))
+    }
+
+    /// The feature level of the node of a core, if there is a link to it.
+    pub(in crate::peers) fn level_of(&self, core: CoreAddr) -> Option<FeatureLevel> {
+        self.path_to(core).map(|index| self.level(index))
     }
 
     /// The link on the path to a core.

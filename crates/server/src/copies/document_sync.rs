@@ -4,7 +4,6 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 
 use coracle_engine::{Core, Document, StoredDocument};
-use coracle_raft::NodeId;
 
 use crate::mutex::lock;
 
@@ -20,22 +19,16 @@ struct State {
     /// Only the newest is kept.
     unsaved: Option<StoredDocument>,
     used: StoredDocument,
-    /// As [`Core::document_versions`].
-    versions: Vec<(NodeId, u64)>,
 }
 
 impl DocumentSync {
     /// Called at each tick of the core that would hold the controller. A version above
-    /// `ready_version` is not announced yet. Returns the version in use.
-    pub(super) fn exchange(&self, document: Document, core: &mut Core, ready_version: u64) -> u64 {
-        let mut state = lock(&self.state);
+    /// `ready_version` is not announced yet.
+    pub(super) fn exchange(&self, document: Document, core: &mut Core, ready_version: u64) {
+        let state = lock(&self.state);
         if state.used.version <= ready_version {
             core.use_document(document, &state.used);
         }
-        if state.used.version > 0 {
-            state.versions = core.document_versions(document);
-        }
-        state.used.version
     }
 
     /// Has a version saved that the core has learned.
@@ -61,17 +54,5 @@ impl DocumentSync {
     /// Records that this version is saved, and that the cores see it.
     pub(crate) fn note_used(&self, stored: StoredDocument) {
         lock(&self.state).used = stored;
-    }
-
-    /// The nodes that could be reached at the last tick, with this one. 0 without a version.
-    pub(super) fn reached_count(&self) -> usize {
-        lock(&self.state).versions.len()
-    }
-
-    /// A node that can be reached, and does not use this version or a later one yet.
-    pub(crate) fn behind(&self, version: u64, me: NodeId) -> Option<NodeId> {
-        let state = lock(&self.state);
-        let unknown = (state.versions.is_empty() && version > 0).then_some(me);
-        state.versions.iter().find(|(_, used)| *used < version).map(|&(node, _)| node).or(unknown)
     }
 }
