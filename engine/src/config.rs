@@ -69,6 +69,9 @@ pub struct CoreConfig {
     /// nobody, and followers give such promises. They go by the boot clock. After a process
     /// with this, one without it must not start for [`PROMISE_MS`]. Default: false.
     pub has_leases: bool,
+    /// The node would found a cluster alone on an empty disk, so the auto policy does not grow one
+    /// around it. Default: false.
+    pub founds_alone: bool,
     /// Interval at which a core announces the groups that it leads. Default: 20.
     pub leads_interval_ticks: u32,
     /// How long a group's preferred leader must have been caught up before leadership is handed
@@ -125,6 +128,7 @@ impl CoreConfig {
             segment_bytes: 64 << 20,
             write_bytes_max: 32 << 20,
             has_leases: false,
+            founds_alone: false,
             leads_interval_ticks: 20,
             balance_after_ticks: 200,
             check_interval_ticks: 1200,

@@ -13,7 +13,7 @@ use super::conflict::{Attempt, Attempts, check_expected};
 use super::plan::Plan;
 use super::redundancy::{self, Replicas};
 use super::remote::PAUSE;
-use super::{Remote, print, watch, zones};
+use super::{Remote, founding, print, watch, zones};
 use crate::text::{named, ranges};
 
 /// A new node is in the configuration a moment before it opens its ports and measures its room.
@@ -128,6 +128,7 @@ fn check(
     }
     plan.check_nodes()?;
     plan.check_room()?;
+    change.map_or(Ok(()), |change| founding::check(&plan.cluster, change))?;
     Ok(plan.cluster)
 }
 

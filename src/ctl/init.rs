@@ -21,7 +21,7 @@ use serde_json::json;
 use super::change_args::from_one;
 use super::cluster_report::Shard;
 use super::remote::{PAUSE, failure};
-use super::{Remote, print, watch};
+use super::{Remote, founding, print, watch};
 use crate::cli::style::say;
 use crate::interrupt::Wait;
 use crate::text::{counted, ranges};
@@ -34,6 +34,9 @@ pub(super) struct InitArgs {
     /// Give up after so long, with status 1, or 3 if no node answers
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = from_one)]
     timeout: u64,
+    /// Grow a single node that may still found alone, because its next start will have `join`
+    #[arg(long, env = "CORACLE_ACCEPT_FOUNDING")]
+    accept_founding: bool,
 }
 
 /// What is at an endpoint.
@@ -63,13 +66,22 @@ struct Init<'a> {
     dialer: Dialer,
     given: Vec<String>,
     json: bool,
+    accepts_founding: bool,
     has_founded: bool,
     added: Vec<u32>,
 }
 
 pub(super) fn run(remote: &mut Remote, args: &InitArgs, json: bool) -> Result<ExitCode, Fatal> {
     let (dialer, given) = (remote.dialer()?, remote.endpoints());
-    let mut init = Init { remote, dialer, given, json, has_founded: false, added: Vec::new() };
+    let mut init = Init {
+        remote,
+        dialer,
+        given,
+        json,
+        accepts_founding: args.accept_founding,
+        has_founded: false,
+        added: Vec::new(),
+    };
     let (start, wait, mut told) = (Instant::now(), Wait::begin(), String::new());
     let configuration = loop {
         let delay = match init.step()? {
@@ -152,7 +164,11 @@ impl Init<'_> {
         if spares.is_empty() || !is_unfinished(&before) {
             return Ok(Step::Done(Box::new(before)));
         }
-        let next = before.changed(&Change::Add(spares.clone()));
+        let change = Change::Add(spares.clone());
+        if !self.accepts_founding {
+            founding::check(&self.remote.poll_nodes(&before)?, &change)?;
+        }
+        let next = before.changed(&change);
         let next = next.map_err(|error| Fatal::failed(error.to_string(), "", ""))?;
         if !self.remote.store(&next)? {
             return Ok(incomplete("the configuration has just changed".to_owned()));

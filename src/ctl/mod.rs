@@ -18,6 +18,7 @@ mod conflict;
 mod digest;
 mod dump;
 mod findings;
+mod founding;
 mod health;
 mod init;
 mod lead;

@@ -6,6 +6,7 @@ use coracle_control::{NodeState, Policy, Role};
 use serde::Serialize;
 
 use super::cluster_report::ClusterReport;
+use super::founding;
 use crate::text::{line, named};
 
 #[derive(Serialize)]
@@ -13,6 +14,8 @@ pub(super) struct Outlook {
     full_disks: Vec<u32>,
     nearly_full_disks: Vec<u32>,
     full_memory: Vec<u32>,
+    /// The nodes that would found a second cluster on an empty directory.
+    unguarded_founders: Vec<u32>,
     policy: Policy,
     spares_kept: u32,
     /// What the auto policy does if the nodes that are down stay so, and why.
@@ -48,6 +51,11 @@ impl Outlook {
             full_disks: nodes(&|id| cluster.has_full_disk(id)),
             nearly_full_disks: nodes(&|id| is_nearly_full(id) && !cluster.has_full_disk(id)),
             full_memory: nodes(&|id| cluster.has_full_memory(id)),
+            unguarded_founders: if all.nodes.len() > 1 {
+                founding::unguarded(cluster)
+            } else {
+                Vec::new()
+            },
             policy: all.policy,
             spares_kept: all.spares_kept(),
             policy_decision: all.decide(&silence).map(|decision| decision.text),
@@ -76,7 +84,8 @@ impl Outlook {
 
     /// What an operator can do about the nodes that are down, or the policy will.
     pub(super) fn advice(&self) -> String {
-        let mut text = String::new();
+        let warning = founding::warning(&self.unguarded_founders);
+        let mut text = warning.as_deref().map(line).unwrap_or_default();
         if let Some(decision) = &self.policy_decision {
             text += &line(&format!("if this lasts, the auto policy {decision}"));
         } else {

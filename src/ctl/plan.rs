@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, CoreReport, Founders, NodeState};
+use coracle_control::{Change, Configuration, CoreReport, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
 use super::cluster_report::ClusterReport;
 use super::query::policy;
-use super::{redundancy, zones};
+use super::{founding, redundancy, zones};
 use crate::text::{counted, ids, line, named, ranges, size, table, word};
 
 pub(super) struct Plan<'a> {
@@ -150,12 +150,9 @@ impl Plan<'_> {
                 ));
             }
         }
-        notes.extend(self.unguarded_founder().map(|id| {
-            format!(
-                "warning: node {id} founded this cluster alone, and could found a new one if it \
-                 lost its disk; set `allow_founding = false` in its file"
-            )
-        }));
+        let mut unguarded = founding::unguarded(&self.cluster);
+        unguarded.retain(|id| next.nodes.len() > 1 && next.nodes[id].state != NodeState::Leaving);
+        notes.extend(founding::warning(&unguarded));
         for id in self.receivers().into_iter().filter(|&id| !self.cluster.is_up(id)) {
             notes
                 .push(format!("warning: node {id} is down, and moves to it wait until it is back"));
@@ -263,16 +260,6 @@ impl Plan<'_> {
         let is_named =
             matches!(self.change, Some(Change::Join(_) | Change::Leave(_) | Change::Move { .. }));
         is_named || self.cluster.configuration.has_manual_sets
-    }
-
-    /// The sole founder, if this change lets others hold its data and nothing guards its start.
-    fn unguarded_founder(&self) -> Option<u32> {
-        let Founders { data, controllers } = &self.next.founders;
-        let &[id] = &data[..] else { return None };
-        let grows = matches!(self.change, Some(Change::Add(_) | Change::Join(_)));
-        let is_guarded = self.cluster.cores(id).iter().any(|core| core.forbids_founding);
-        (grows && controllers == data && self.next.nodes.contains_key(&id) && !is_guarded)
-            .then_some(id)
     }
 
     fn receiving_cores(&self) -> impl Iterator<Item = &CoreReport> {

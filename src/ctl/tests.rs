@@ -40,6 +40,7 @@ fn cluster(configuration: Configuration, edit: Edit) -> ClusterReport {
     let mut cores = [1, 2, 3, 4].map(|node| CoreReport {
         node,
         configuration: configuration.number,
+        forbids_founding: true,
         replicas: if node < 4 { vec![0] } else { Vec::new() },
         ..CoreReport::default()
     });
@@ -302,7 +303,8 @@ fn replicas(count: usize) -> Change {
 
 /// The plan's text on one line, while one node is down.
 fn planned(before: &Configuration, change: &Change, down: u32) -> String {
-    let answer = |id| if id == down { Err(String::new()) } else { Ok(vec![CoreReport::default()]) };
+    let report = CoreReport { forbids_founding: true, ..CoreReport::default() };
+    let answer = |id| if id == down { Err(String::new()) } else { Ok(vec![report.clone()]) };
     let answers = before.nodes.keys().map(|&id| (id, answer(id))).collect();
     let (cluster, next) = (ClusterReport::new(before.clone(), answers), before.changed(change));
     let text = Plan { change: Some(change), cluster, next: &next.expect("possible") }.text();

@@ -130,6 +130,10 @@ impl Cluster {
             Ports::choose(self.dir.fixed().cores, None)?.with_sentinel(self.common.has_sentinels);
         self.lock().insert(id, Node::new(id, ports, self.dir.path()));
         self.save()?;
+        // From now on its file forbids founding. If it is down, it reads that at its next start.
+        if self.dir.fixed().nodes == 1 && self.ids() == [1, id] && self.kill(1).is_ok() {
+            self.restart(1)?;
+        }
         self.restart(id).map(|()| id)
     }
 
@@ -293,21 +297,23 @@ impl Cluster {
     fn spawn(&self, id: u32) -> Result<(), Fatal> {
         let others = self.plain_endpoints();
         let mut nodes = self.lock();
+        let has_grown = self.dir.fixed().nodes == 1 && nodes.len() > 1;
         let node = find(&mut nodes, id)?;
         if node.pid().is_some() {
             return Err(Fatal::failed(format!("node {id} runs already"), "", ""));
         }
-        node.spawn(&self.config(node, others)).map_err(|error| {
+        node.spawn(&self.config(node, others, has_grown)).map_err(|error| {
             Fatal::failed(format!("cannot start node {id}"), error.to_string(), "")
         })
     }
 
     /// The configuration file of a node.
-    fn config(&self, node: &Node, mut others: Vec<String>) -> String {
+    fn config(&self, node: &Node, mut others: Vec<String>, has_grown: bool) -> String {
         let (fixed, common, id) = (self.dir.fixed(), &self.common, node.id);
         others.retain(|other| *other != node.plain_endpoint());
         let (join, tables) = if id <= fixed.nodes {
-            (String::new(), self.founders().values().map(Node::table).collect())
+            let guard = if has_grown { "allow_founding = false\n" } else { "" };
+            (guard.to_owned(), self.founders().values().map(Node::table).collect())
         } else {
             (format!("join = {others:?}\n"), node.table())
         };

@@ -75,6 +75,9 @@ fn finish(child: Child, code: i32) -> String {
 
 fn with_spares(options: &Options, spares: usize) -> (Cluster, Ctl) {
     let mut cluster = Cluster::start(options);
+    if options.nodes == 1 {
+        cluster.forbid_founding();
+    }
     for _ in 0..spares {
         let at = cluster.add_node();
         cluster.nodes[at].start();
@@ -86,15 +89,37 @@ fn with_spares(options: &Options, spares: usize) -> (Cluster, Ctl) {
 }
 
 #[test]
-fn a_sole_founder_is_told_to_forbid_founding_when_its_cluster_grows() {
-    const ADVICE: &str = "allow_founding";
-    let (mut cluster, ctl) = with_spares(&Options::single(), 1);
-    ctl.says("node add 2 --plan", 0, ADVICE);
-    assert!(cluster.nodes[0].terminate().success());
-    cluster.nodes[0].set("--allow-founding", "false");
-    cluster.nodes[0].start();
-    ctl.settle("status");
-    assert!(!ctl.run("node add 2 --plan", 0).contains(ADVICE));
+fn no_cluster_grows_around_a_node_that_would_found_another() {
+    const WARNING: &str = "warning: node 1 would found a second cluster";
+    let mut cluster = Cluster::start(&Options::single());
+    let ctl = Ctl(cluster.nodes[0].ports.plain);
+    assert!(!ctl.run("status", 0).contains(WARNING), "a single node needs no setting");
+    // As an earlier release would have let it.
+    cluster.change(&Change::Policy(Policy::Auto { timeout_seconds: 300 }));
+    cluster.join(1);
+    cluster.nodes[0].log_with("the auto policy adds no node until node 1 has `allow_founding");
+    ctl.run("policy manual", 0);
+    let init = format!("init --endpoints {}", cluster.nodes[1].endpoint());
+    for line in ["node add 2", "node add 2 --plan", "join 2=2", "policy auto", &init] {
+        ctl.says(line, 1, "founding is still allowed on node 1");
+    }
+    ctl.says("node add 2", 1, " allow_founding = false\n");
+    assert_eq!(ctl.json("query")["sets"], json!({"1": [1]}));
+
+    ctl.says(&format!("{init} --accept-founding"), 0, "ready, with 2 nodes");
+    ctl.says("status", 0, WARNING);
+    assert_eq!(ctl.json("status")["unguarded_founders"], json!([1]));
+    cluster.forbid_founding();
+    cluster.join(1);
+    ctl.settle("node add 3");
+    assert!(!ctl.run("status", 0).contains("would found"));
+
+    // Any member may lose the setting that has guarded it.
+    cluster.nodes[2].kill();
+    cluster.nodes[2].unset("--join");
+    cluster.nodes[2].start();
+    cluster.nodes[2].log_with("this node would found a second cluster");
+    ctl.wait_for_status("warning: node 3 would found a second cluster");
 }
 
 #[test]
@@ -242,7 +267,7 @@ fn digest_notices_shards_whose_replicas_are_all_down() {
 
 #[test]
 fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
-    let (_cluster, ctl) = with_spares(&Options::single(), 0);
+    let (cluster, ctl) = with_spares(&Options::single(), 0);
     let mut prompt = ctl.spawn("");
     let lines = b"HELP\nqeury\nleave 5\n\nPOLICY Auto 9\nquery\nstatus -o json\nEXIT\nmove 0 1\n";
     prompt.stdin.take().expect("a pipe").write_all(lines).expect("it reads");
@@ -250,10 +275,11 @@ fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
     for want in ["unpin", "'qeury'", "no set 5", "policy auto (9 s)", "\"moving\""] {
         assert!(text.contains(want), "'{want}' is not in\n{text}");
     }
+    let newest = cluster.settle().number;
     let mut watch = ctl.spawn("status --watch -o json");
     let frames = BufReader::new(watch.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
     let number = |line: String| serde_json::from_str::<Value>(&line).expect(&line)["config"].take();
-    assert_eq!(frames.take(2).map(number).collect::<Vec<_>>(), [2, 2]);
+    assert_eq!(frames.take(2).map(number).collect::<Vec<_>>(), [newest; 2]);
     finish(watch, 0);
 }
 

@@ -85,6 +85,17 @@ fn a_demo_load_finds_its_rate() {
     assert!(std::fs::read_to_string(page).expect("the page").contains("<svg"));
 }
 
+#[test]
+fn a_demo_of_one_node_grows() {
+    let dir = scratch();
+    let mut command = coracle(dir.path());
+    command.args(["demo", "--nodes", "1", "--cores", "0", "--groups", "2"]);
+    let output = with_input(command, "set name coracle\nadd\nget name\n");
+    let (out, err) = shown(&output);
+    assert_eq!(output.status.code(), Some(0), "{out}\n{err}");
+    assert!(out.contains("node 2: spare -> active") && out.ends_with("\ncoracle\n"), "{out}");
+}
+
 /// The prompt over a pipe, and data that is kept under a name.
 #[test]
 fn the_prompt_works_over_a_pipe_and_data_can_be_kept() {

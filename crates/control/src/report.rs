@@ -26,7 +26,7 @@ pub struct CoreReport {
     pub led: Vec<ShardReport>,
     /// The free memory of this core, and the free disk space of its whole node.
     pub resources: Resources,
-    /// With its current settings, the node would not bootstrap a cluster on an empty directory.
+    /// With its current settings, the node would not found a cluster alone on an empty directory.
     pub forbids_founding: bool,
     /// The version of the node's program.
     pub version: String,

@@ -163,6 +163,10 @@ function precautions(cluster) {
     about(status.full_disks, (it) => `Free disk space on ${it}, or raise maxdisk.`),
     about(status.nearly_full_disks, (it) => `The disk is nearly full on ${it}.`),
     about(status.full_memory, (it) => `Delete keys, raise maxmemory on ${it}, or add nodes.`),
+    about(
+      status.unguarded_founders,
+      (it) => `Set allow_founding = false on ${it}, or an empty volume starts a second cluster.`,
+    ),
     about(status.nodes_without_zone, (it) => `No zone is set for ${it}.`),
     repair && ['To spread the replicas over the zones: ', ctl(cluster, `${repair} --wait`)],
     upgrade && [

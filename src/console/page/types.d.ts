@@ -40,6 +40,7 @@ interface Status {
   full_disks: number[];
   nearly_full_disks: number[];
   full_memory: number[];
+  unguarded_founders: number[];
   policy_decision: string | null;
   /** A node that is down, and a spare for its place. */
   replacements: [number, number][];

@@ -33,6 +33,14 @@ impl Node {
 }
 
 impl Cluster {
+    /// Restarts a sole founder with the setting that `ctl` asks for before it grows the cluster.
+    pub fn forbid_founding(&mut self) {
+        assert!(self.nodes[0].terminate().success());
+        self.nodes[0].set("--allow-founding", "false");
+        self.nodes[0].start();
+        self.wait_until_ready();
+    }
+
     /// Starts new nodes at once, and waits until they are spares.
     pub fn join(&mut self, count: usize) {
         let new: Vec<_> = (0..count).map(|_| self.add_node()).collect();

@@ -60,6 +60,7 @@ fn a_cluster_goes_from_one_core_to_two_and_back_and_no_command_fails() {
 fn a_node_keeps_its_number_of_cores_and_mixed_directories_are_salvaged() {
     let _alone = alone();
     let mut cluster = Cluster::start(&Options { groups: 5, ..Options::single() });
+    cluster.forbid_founding();
     cluster.settle();
     cluster.set_cores(6);
     cluster.add_node();

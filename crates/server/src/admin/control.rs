@@ -71,7 +71,7 @@ pub(super) fn status(view: &NodeView<'_>) -> Reply {
     load.cpu_us = thread_cpu().as_micros() as u64;
     let report = CoreReport {
         resources: (view.stats)().resources(view.me.core),
-        forbids_founding: !view.config.values().allow_founding || !view.config.join.is_empty(),
+        forbids_founding: !view.config.founds_alone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         ..(view.report)()
     };

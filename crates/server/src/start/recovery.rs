@@ -196,6 +196,7 @@ fn core_config(shared: &Shared, map: &ClusterMap, me: CoreAddr) -> CoreConfig {
         forward_timeout_ticks: defaults.forward_timeout_ticks.max(5 * values.raft_election_ticks),
         election_timeout_ticks: values.raft_election_ticks,
         heartbeat_ticks: values.raft_heartbeat_ticks,
+        founds_alone: config.founds_alone(),
         has_leases: values.raft_lease_reads,
         check_interval_ticks: ticks(values.raft_check_interval),
         scrub_interval_ticks: ticks(values.wal_scrub_interval),

@@ -159,6 +159,11 @@ impl Config {
         self.listed.has_table
     }
 
+    /// Whether this node would found a cluster by itself, if its data directory were empty.
+    pub fn founds_alone(&self) -> bool {
+        self.values().allow_founding && self.join.is_empty() && self.listed.nodes.len() == 1
+    }
+
     /// Whether a flag, a variable or the file gives the setting with this key.
     pub(crate) fn is_set(&self, key: &str) -> bool {
         let is_given = |origin| !matches!(origin, Origin::Default | Origin::Directory);

@@ -111,6 +111,13 @@ pub fn enter(config: &mut Config, outcome: Option<Outcome>) -> Result<Member, Fa
             "`role` is ignored: a node keeps the role that it has entered the cluster with"
         );
     }
+    if config.founds_alone() && map.nodes().len() > 1 {
+        tracing::warn!(
+            target: "node",
+            "this node would found a second cluster on an empty data directory: set \
+             `allow_founding = false`"
+        );
+    }
     Ok(Member { data_dir, map, announcer: Announcer::new(contacts) })
 }
 

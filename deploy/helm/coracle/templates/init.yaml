@@ -26,6 +26,10 @@ spec:
           {{- include "coracle.container" . | nindent 10 }}
           args: [ctl, init]
           env: {{- include "coracle.jobEnv" . | nindent 12 }}
+            # A single pod restarts only after the Job. But it gets an empty volume only as a new
+            # pod, and that has `join`. By a variable, because earlier versions lack the flag.
+            - name: CORACLE_ACCEPT_FOUNDING
+              value: "true"
           resources:
             requests: {cpu: 10m, memory: 64Mi}
             limits: {memory: 128Mi}

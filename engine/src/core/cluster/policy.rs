@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coracle_control::{ALIVE_SECONDS, Configuration, Decision, Policy};
+use coracle_control::{ALIVE_SECONDS, Configuration, Decision, NodeState, Policy};
 use coracle_raft::NodeId;
 
 use crate::core::cluster::failover::Failover;
@@ -60,7 +60,7 @@ impl PolicyState {
         );
         if self.last.as_ref().is_none_or(|last| last.0 != inputs) {
             let silence = |id| Duration::from_secs(inputs.1.get(&id).map_or(0, |&it| it.into()));
-            let decision = map.configuration().decide(&silence);
+            let decision = map.configuration().decide(&silence).map(|it| guard_founding(ctx, it));
             if self.last.as_ref().is_none_or(|last| last.1 != decision) {
                 ctx.outgoing.rare().policy_decision =
                     decision.as_ref().filter(|it| it.next.is_none()).map(|it| it.text.clone());
@@ -96,4 +96,16 @@ impl PolicyState {
         }
         silent
     }
+}
+
+/// Replaces a decision by which a single node gets company while it would found a second cluster.
+fn guard_founding(ctx: &Context, decision: Decision) -> Decision {
+    let nodes = ctx.config.map.configuration().nodes.values();
+    let is_single = nodes.filter(|it| it.state == NodeState::Active).count() == 1;
+    if !(ctx.config.founds_alone && is_single && decision.next.is_some()) {
+        return decision;
+    }
+    let node = ctx.config.addr.node.get();
+    let text = format!("adds no node until node {node} has `allow_founding = false`");
+    Decision { next: None, text }
 }
