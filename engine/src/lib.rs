@@ -73,7 +73,9 @@ pub use api::peer::{EntriesAnswer, EntriesWanted, Forward, PeerMessage, ValueAns
 pub use api::read_at_once::ReadAtOnce;
 pub use api::short_scripts::{Declined, ShortRun, ShortScripts};
 pub use api::signal::Signal;
-pub use api::stats::{CoreStats, DatabaseStats, GroupDigest, GroupStatus, RedeliveryCounts};
+pub use api::stats::{
+    CoreStats, DatabaseStats, GroupDigest, GroupStatus, RedeliveryCounts, ShardKeys,
+};
 pub use api::{
     CheckpointWork, ClientId, Delivery, DiskCapacity, DiskRoom, DiskSpace, Divergence, Input,
     LogWriter, NewLeader, PipelineOrder, ReadMode, ReadValue, RepairNews, Request, ScanSegment,

@@ -152,18 +152,3 @@ fn a_script_runs_in_the_database_of_its_caller() {
     let commands = ["EVAL return(redis.call('select',9)) 0", incr, "SELECT 0", incr];
     assert_eq!(transaction(&mut client, &commands, "EXEC"), "[+OK [$k :2] +OK [$k :1]]");
 }
-
-#[test]
-fn info_counts_the_keys_of_shards_that_its_node_lacks() {
-    let cluster = Cluster::start(&Options { nodes: 4, cores: 1, groups: 4, flags: Vec::new() });
-    let mut client = cluster.nodes[0].client();
-    for (number, key) in Cluster::keys("counted", 40).iter().enumerate() {
-        let line = format!("SET {key} 1{}", if number < 10 { " EX 1000" } else { "" });
-        wait_until("the key is set", || client.run(&line) == Reply::OK);
-    }
-    for mut client in cluster.nodes.iter().map(|node| node.client()) {
-        wait_until("all keys are counted", || {
-            text(&client.run("INFO")).ends_with("\ndb0:keys=40,expires=10,avg_ttl=0\r\n")
-        });
-    }
-}

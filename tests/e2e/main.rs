@@ -2,6 +2,7 @@
 
 mod admin;
 mod admission;
+mod all_nodes;
 mod amnesia;
 mod arguments;
 mod back_pressure;

@@ -69,9 +69,8 @@ fn messages_and_queries_reach_all_cores_of_all_nodes() {
     let list = text(&publisher.run("CLIENT LIST TYPE pubsub"));
     let line = list.lines().find(|line| line.contains("flags=P db=0 sub=0 psub=1 ssub=0"));
     let id = line.and_then(|line| line.split(['=', ' ']).nth(1)).expect(&list);
-    check(&mut publisher, &format!("CLIENT KILL ID {id};CLIENT KILL TYPE pubsub"), &["0", "2"]);
-    check(&mut cluster.nodes[1].client(), &format!("CLIENT KILL ID {id}"), &["1"]);
-    check(&mut publisher, "PUBLISH news last", &["4"]);
+    check(&mut publisher, &format!("CLIENT KILL ID {id};CLIENT KILL TYPE pubsub"), &["1", "7"]);
+    check(&mut publisher, "PUBLISH news last", &["0"]);
 }
 
 #[test]

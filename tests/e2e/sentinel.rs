@@ -175,21 +175,53 @@ fn only_an_administrator_replaces_the_master() {
 
 /// Redisson closes the connection of a waiting pop up to a second after a switch.
 #[test]
-fn a_former_master_hands_out_no_element_while_its_clients_leave() {
+fn a_former_master_hands_out_no_element_and_closes_its_connections() {
     let mut cluster = Cluster::prepare(&Options::default());
     let ports: [_; 3] = start(&mut cluster, "");
     let old = master(&cluster, &ports, &[]);
-    let [mut early, mut late] = [(); 2].map(|()| cluster.nodes[old].client());
+    let [mut early, mut idle, mut operator] = [(); 3].map(|()| cluster.nodes[old].client());
+    let mut by_core = cluster.nodes[old].core_client();
+    assert_eq!(words(&idle.run("PING")), "PONG");
+    operator.run("KV.CONFIG GET");
     early.send(&["BRPOP", "jobs", "0"]).expect("sent");
     let began = Instant::now();
     assert_eq!(ask(ports[old], FAIL_OVER).as_deref(), Some("OK"));
     let new = master(&cluster, &ports, &[old]);
     assert_eq!(cluster.nodes[new].client().run("LPUSH jobs job job"), Reply::Integer(2));
-    late.send(&["BRPOP", "jobs", "0.1"]).expect("sent");
-    for mut worker in [early, late] {
-        assert_eq!(words(&worker.reply().expect("a worker may stay")), "jobs job");
-        assert!(began.elapsed() >= Duration::from_secs(2));
+    for mut client in [early, idle] {
+        assert_eq!(client.read_to_close().expect("it is closed"), b"");
     }
+    for client in [&mut operator, &mut by_core] {
+        assert_eq!(words(&client.run("PING")), "PONG");
+    }
+    let mut late = cluster.nodes[old].client();
+    assert_eq!(words(&late.run("BRPOP jobs 0.1")), "jobs job");
+    assert!(began.elapsed() >= Duration::from_secs(2));
+    assert_eq!(late.run("LLEN jobs"), Reply::Integer(1));
+}
+
+/// StackExchange.Redis asks for replicas only once. Here the nodes forget that by a crash.
+#[test]
+fn a_connection_hears_slave_until_its_node_becomes_the_master() {
+    let mut cluster = Cluster::prepare(&Options::default());
+    let ports: [_; 3] = start(&mut cluster, "");
+    let old = master(&cluster, &ports, &[]);
+    let others = [1, 2].map(|by| (old + by) % 3);
+    let [mut clients, mut idle] = [(); 2].map(|()| others.map(|at| cluster.nodes[at].client()));
+    let role = |client: &mut Client| client.info::<String>("role");
+    ask(ports[old], "SENTINEL REPLICAS mymaster");
+    wait_until("they know the host", || clients.iter_mut().all(|it| role(it) == "slave"));
+    idle.iter_mut().for_each(|it| assert_eq!(role(it), "slave"));
+    // Only this node knows that the host has asked.
+    cluster.nodes[old].kill();
+    let new = master(&cluster, &others.map(|at| ports[at]), &[old]);
+    let promoted = usize::from(new == others[1]);
+    assert_eq!(role(&mut cluster.nodes[new].client()), "master");
+    assert_eq!(idle[promoted].read_to_close().expect("its view is outdated"), b"");
+    assert_eq!(role(&mut clients[1 - promoted]), "slave");
+    cluster.nodes[old].start();
+    wait_until("it is ready", || ready(&cluster.nodes[old]) == "ok");
+    wait_until("the former master says so", || role(&mut cluster.nodes[old].client()) == "slave");
 }
 
 /// Has the links between two groups of nodes carry nothing while the returned flag is set.

@@ -46,6 +46,9 @@ pub struct FailoverView {
     pub is_partitioned: bool,
     /// The fit nodes that can be masters, by ascending id.
     pub fit: Vec<NodeId>,
+    /// The nodes that have closed their links to all that this one hears, as a process does when it
+    /// ends. One that hangs is not among them.
+    pub ended: Vec<NodeId>,
     /// By the position of their names. Empty until the first ones are appointed.
     pub masters: Vec<Master>,
 }

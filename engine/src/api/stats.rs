@@ -2,6 +2,7 @@
 
 use coracle_raft::{GroupId, LogIndex, NodeId, Role, Term};
 
+use crate::Database;
 use crate::execute::lookups::KeyLookups;
 use crate::snapshot::consistency_state::Standing;
 
@@ -189,6 +190,19 @@ pub struct DatabaseStats {
     pub keys_led: u64,
     /// Keys that will expire, of the groups led here.
     pub keys_led_with_expiry: u64,
+}
+
+/// The keys in one replica of a shard, and how current their numbers are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShardKeys {
+    /// The shard.
+    pub shard: GroupId,
+    /// No acknowledged write is after this index. 0 unless the replica leads.
+    pub committed: LogIndex,
+    /// The numbers show all writes up to this index, also those of transactions.
+    pub settled: LogIndex,
+    /// Database 0 and the others in use, each with its keys and those that will expire.
+    pub databases: Vec<(Database, u64, u64)>,
 }
 
 /// The state of one replica, for status tables.

@@ -178,10 +178,10 @@ commands {
                 => "Lists the connections of all nodes; on a core's port, of this node.";
             ClientKill "kill" [Admin] (filter: Bytes) "ip:port | filter value [filter value ...]"
                 { reach: Node, in_multi: WaitsForCores, paused_by: All }
-                => "Closes connections of this node.";
+                => "Closes connections of all nodes.";
             ClientUnblock "unblock" [Admin] (id: Integer) "client-id [TIMEOUT | ERROR]"
                 { reach: Node, in_multi: WaitsForCores, paused_by: All }
-                => "Ends the blocking command of a connection of this node.";
+                => "Ends the blocking command of a connection.";
             ClientPause "pause" [Admin] (timeout: Integer) "timeout [WRITE | ALL]"
                 { reach: Node, in_multi: WaitsForCores, paused_by: All }
                 => "Holds the writes, or all commands, of the clients of all nodes.";

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use coracle_control::{CoreLoad, ShardLoad};
-use coracle_raft::GroupId;
+use coracle_raft::{GroupId, LogIndex};
 
 use crate::Database;
-use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus};
+use crate::api::stats::{CoreStats, DatabaseStats, GroupStatus, ShardKeys};
 use crate::core::Core;
 use crate::core::space::log_release;
 use crate::store::Totals;
@@ -131,6 +131,30 @@ impl Core {
         }
         all.extend(first.map(|first| (Database::FIRST, first)));
         all
+    }
+
+    /// The keys in each replica of a shard here.
+    pub fn keys_by_shard(&self) -> impl Iterator<Item = ShardKeys> {
+        self.ctx.groups.shards().map(|group| {
+            let (raft, store) = (&group.raft, &group.store);
+            let committed = match group.leads_in() {
+                None => LogIndex::default(),
+                Some(term) if raft.term_of(raft.commit()) == Some(term) => raft.commit(),
+                // A new leader does not know yet which entries its predecessor has committed.
+                Some(_) => raft.last_index(),
+            };
+            // A transaction is acknowledged before all its shards have the outcome.
+            let buckets = store.buckets().iter().take_while(|_| store.totals().prepared > 0);
+            let locked = buckets.map(|it| it.transactions()).flat_map(|it| {
+                let prepared = it.prepared().values().map(|it| it.index);
+                prepared.chain(it.staged().values().map(|it| it.index))
+            });
+            let settled = locked.map(LogIndex::prev).fold(group.settled(), Ord::min);
+            let all = store.totals_by_database();
+            let databases =
+                all.iter().map(|(&number, it)| (number, it.keys as u64, it.expiring as u64));
+            ShardKeys { shard: group.id, committed, settled, databases: databases.collect() }
+        })
     }
 
     /// Status of one replica; `None` if there is none here.

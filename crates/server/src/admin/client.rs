@@ -3,7 +3,8 @@
 use coracle_engine::command::CommandId;
 use coracle_engine::{Reply, Unblock, WallMillis, command};
 
-use super::core_queries::{ClientType, CoreQuery, Filter};
+use super::core_queries::{ClientType, Filter};
+use super::kill::{ADDRESS_BYTES_MAX, Kill, KillAction};
 use super::node_view::NodeView;
 use super::replies::{bulk, help, misuse, number, printable};
 use crate::call::Call;
@@ -25,8 +26,9 @@ const HELP: &[&str] = &[
     "KILL <ip:port>",
     "    Close the connection from this address.",
     "KILL <option> <value> [<option> <value> ...]",
-    "    Close connections of this node; options are ADDR <ip:port>, LADDR <ip:port>,",
-    "    ID <client-id>, TYPE (NORMAL|PUBSUB), USER <username>, SKIPME (YES|NO).",
+    "    Close connections of all nodes; options are ADDR <ip:port>, LADDR <ip:port>,",
+    "    ID <client-id>, TYPE (NORMAL|PUBSUB), USER <username>, SKIPME (YES|NO),",
+    "    MAXAGE <seconds>.",
     "LIST [TYPE (NORMAL|PUBSUB)] [ID <client-id> [<client-id> ...]]",
     "    Describe the connections of all nodes; on a core's port, those of this node.",
     "NO-EVICT (ON|OFF)",
@@ -46,7 +48,7 @@ const HELP: &[&str] = &[
     "TRACKINGINFO",
     "    Describe the tracking of the current connection.",
     "UNBLOCK <client-id> [TIMEOUT|ERROR]",
-    "    End the blocking command of a connection of this node.",
+    "    End the blocking command of a connection.",
     "UNPAUSE",
     "    End a pause.",
     "HELP",
@@ -95,15 +97,13 @@ pub(super) fn answer(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'
     }
 }
 
-/// The core query for `CLIENT KILL`. The error is the reply.
-pub(super) fn kill_query(
-    options: &[&[u8]],
-    own: u64,
-    view: &NodeView<'_>,
-) -> Result<CoreQuery, Reply> {
-    let [addr] = options else { return kill(options, own, view).map(CoreQuery::Kill) };
-    let addr = Some(String::from_utf8_lossy(addr).into_owned());
-    Ok(CoreQuery::KillOne(Filter { addr, ..Filter::default() }))
+/// Parses `CLIENT KILL`. The error is the reply.
+pub(super) fn kill(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Kill, Reply> {
+    let (action, filter) = match options {
+        [addr] => (KillAction::CloseOne, Filter { addr: Some(address(addr)), ..Filter::default() }),
+        _ => (KillAction::Close, kill_filter(options, own, view)?),
+    };
+    Ok(Kill { action, filter })
 }
 
 /// Parses `CLIENT PAUSE`. The error is the reply.
@@ -136,7 +136,7 @@ fn set_replies(mode: &[u8], state: &mut ClientState) -> Reply {
     Reply::OK
 }
 
-pub(super) fn unblock(call: &Call<'_>) -> Result<CoreQuery, Reply> {
+pub(super) fn unblock(call: &Call<'_>) -> Result<Kill, Reply> {
     let how = match call.rest() {
         [_] => Unblock::Timeout,
         [_, how] if how.eq_ignore_ascii_case(b"timeout") => Unblock::Timeout,
@@ -146,7 +146,8 @@ pub(super) fn unblock(call: &Call<'_>) -> Result<CoreQuery, Reply> {
     };
     let id = command::parse_integer(call.args[2]);
     let id = id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
-    Ok(CoreQuery::Unblock(id.cast_unsigned(), how))
+    let filter = Filter { ids: Some(vec![id.cast_unsigned()]), ..Filter::default() };
+    Ok(Kill { action: KillAction::Unblock(how), filter })
 }
 
 /// The clients that `CLIENT LIST` with these options asks for. The error is the reply.
@@ -164,7 +165,7 @@ pub(crate) fn list_filter(options: &[&[u8]]) -> Result<Filter, Reply> {
     }
 }
 
-fn kill(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Filter, Reply> {
+fn kill_filter(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Filter, Reply> {
     let mut filter = Filter { skip: Some(own), ..Filter::default() };
     let (pairs, rest) = options.as_chunks::<2>();
     if !rest.is_empty() {
@@ -174,8 +175,9 @@ fn kill(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Filter, Repl
         let text = || Some(String::from_utf8_lossy(value).into_owned());
         match &option.to_ascii_lowercase()[..] {
             b"id" => filter.ids = Some(vec![client_id(value)?]),
-            b"addr" => filter.addr = text(),
-            b"laddr" => filter.laddr = text(),
+            b"addr" => filter.addr = Some(address(value)),
+            b"laddr" => filter.laddr = Some(address(value)),
+            b"maxage" => filter.age_ms_min = age_ms(value)?,
             b"type" => filter.kind = Some(client_type(value)?),
             b"user" if view.users.current().find(value).is_some() => filter.user = text(),
             b"user" => {
@@ -188,6 +190,18 @@ fn kill(options: &[&[u8]], own: u64, view: &NodeView<'_>) -> Result<Filter, Repl
         }
     }
     Ok(filter)
+}
+
+fn address(text: &[u8]) -> String {
+    String::from_utf8_lossy(text.get(..ADDRESS_BYTES_MAX).unwrap_or(text)).into_owned()
+}
+
+fn age_ms(seconds: &[u8]) -> Result<u64, Reply> {
+    match command::parse_integer(seconds) {
+        None => Err(Reply::error("ERR maxage is not an integer or out of range")),
+        Some(..=0) => Err(Reply::error("ERR maxage should be greater than 0")),
+        Some(seconds) => Ok(seconds.cast_unsigned().saturating_mul(1000)),
+    }
 }
 
 fn client_type(kind: &[u8]) -> Result<ClientType, Reply> {

@@ -12,6 +12,7 @@ use super::client::PauseChange;
 use super::cluster_mode::Visibility;
 use super::config::SettingsChange;
 use super::core_queries::CoreQuery;
+use super::kill::Kill;
 use super::node_view::{NodeView, REDIS_VERSION};
 use super::replies::{bulk, number, printable};
 use super::user_changes::UserChange;
@@ -36,6 +37,8 @@ pub(crate) enum Outcome {
     SettingsChange(SettingsChange),
     /// All cores of the cluster take this change before the reply.
     Pause(PauseChange),
+    /// All cores of the cluster close or unblock these connections.
+    Kill(Kill),
     /// The connection becomes a monitor.
     Monitor,
 }
@@ -64,9 +67,9 @@ fn handle(call: &Call<'_>, state: &mut ClientState, view: &NodeView<'_>) -> Resu
         (Id::Asking | Id::Save | Id::Unwatch, _) => Reply::OK.into(),
         (Id::Auth, _) => login::auth(rest, state, view).into(),
         (Id::BgSave, _) => background_save(rest).into(),
-        (_, Id::ClientKill) => Outcome::CoreQuery(client::kill_query(rest, state.id, view)?),
+        (_, Id::ClientKill) => Outcome::Kill(client::kill(rest, state.id, view)?),
         (_, Id::ClientList) => Outcome::CoreQuery(CoreQuery::List(client::list_filter(rest)?)),
-        (_, Id::ClientUnblock) => Outcome::CoreQuery(client::unblock(call)?),
+        (_, Id::ClientUnblock) => Outcome::Kill(client::unblock(call)?),
         (_, Id::ClientPause) => Outcome::Pause(client::pause(call, view.now)?),
         (_, Id::ClientUnpause) => Outcome::Pause(PauseChange::End),
         (Id::Client, _) => client::answer(call, state, view).into(),

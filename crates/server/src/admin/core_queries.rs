@@ -1,5 +1,5 @@
-//! Scatter-gather queries to all cores of the node: about their clients (`CLIENT LIST`,
-//! `CLIENT KILL`) and about the digests of their replicas (`CLUSTER DIGESTS`).
+//! Scatter-gather queries to all cores of the node: about their clients (`CLIENT LIST`) and about
+//! the digests of their replicas (`CLUSTER DIGESTS`).
 //!
 //! The core that takes the command opens a query. Every core answers it in its next turn, and the
 //! first core merges the answers. While no query is open, a core only reads one counter per turn.
@@ -8,7 +8,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use coracle_engine::{CoreId, Reply, Token, Unblock};
+use coracle_engine::{CoreId, Reply, Token, WallMillis};
 
 use crate::clients::state::ClientState;
 use crate::mutex::lock;
@@ -33,6 +33,8 @@ pub(crate) struct Filter {
     pub(crate) skip: Option<u64>,
     /// The client is of this type.
     pub(crate) kind: Option<ClientType>,
+    /// The client has been connected for so long.
+    pub(crate) age_ms_min: u64,
 }
 
 /// The types of clients in Redis.
@@ -46,7 +48,7 @@ pub(crate) enum ClientType {
 
 impl Filter {
     /// Whether a client is selected.
-    pub(crate) fn matches(&self, state: &ClientState) -> bool {
+    pub(crate) fn matches(&self, state: &ClientState, now: WallMillis) -> bool {
         let is_subscriber = state.subscriptions.any();
         let own = if is_subscriber { ClientType::Subscriber } else { ClientType::Normal };
         self.kind.is_none_or(|kind| kind == own)
@@ -55,6 +57,7 @@ impl Filter {
             && self.laddr.as_ref().is_none_or(|addr| *addr == state.local)
             && self.user.as_ref().is_none_or(|user| user == state.user.name())
             && self.skip != Some(state.id)
+            && state.age_ms(now) >= self.age_ms_min
     }
 }
 
@@ -63,13 +66,6 @@ impl Filter {
 pub(crate) enum CoreQuery {
     /// Return a line for each of these clients.
     List(Filter),
-    /// Close the connections of these clients, and return their number.
-    Kill(Filter),
-    /// The same in the old form of Redis, which returns `OK`, or an error if there was no such
-    /// client.
-    KillOne(Filter),
-    /// End the blocking command of the client with this id, and return whether it had one.
-    Unblock(u64, Unblock),
     /// Return the digests of the last consistency checks; with `now`, leaders start a new check.
     Digests { now: bool },
 }
@@ -79,8 +75,6 @@ pub(crate) enum CoreQuery {
 pub(crate) enum CoreAnswer {
     /// Id and line of each client.
     Lines(Vec<(u64, String)>),
-    /// Number of connections that were closed or unblocked.
-    Killed(u64),
     /// A row for each group.
     Digests(Vec<(u32, Reply)>),
 }
@@ -98,11 +92,10 @@ struct OpenQuery {
 
 impl OpenQuery {
     fn reply(self) -> Reply {
-        let (mut lines, mut killed, mut digests) = (Vec::new(), 0, Vec::new());
+        let (mut lines, mut digests) = (Vec::new(), Vec::new());
         for answer in self.answers.into_iter().flatten() {
             match answer {
                 CoreAnswer::Lines(more) => lines.extend(more),
-                CoreAnswer::Killed(count) => killed += count,
                 CoreAnswer::Digests(more) => digests.extend(more),
             }
         }
@@ -115,11 +108,6 @@ impl OpenQuery {
                 digests.sort_unstable_by_key(|(group, _)| *group);
                 Reply::Array(digests.into_iter().map(|(_, row)| row).collect())
             }
-            CoreQuery::Kill(_) | CoreQuery::Unblock(..) => {
-                Reply::Integer(i64::try_from(killed).unwrap_or(i64::MAX))
-            }
-            CoreQuery::KillOne(_) if killed == 0 => Reply::error("ERR No such client"),
-            CoreQuery::KillOne(_) => Reply::OK,
         }
     }
 }
@@ -146,8 +134,7 @@ impl CoreQueries {
     /// The reply to a command for which [`CoreQueries::ask`] has no room.
     pub(crate) fn refusal() -> Reply {
         Reply::Error(format!(
-            "ERR {OPEN_MAX} calls of CLIENT LIST, CLIENT KILL and CLUSTER DIGESTS are under way, \
-             try again"
+            "ERR {OPEN_MAX} calls of CLIENT LIST and CLUSTER DIGESTS are under way, try again"
         ))
     }
 
@@ -236,18 +223,18 @@ mod tests {
         let queries = CoreQueries::new(2);
         for n in 0..OPEN_MAX as u64 {
             let filter = Filter { ids: Some(vec![n]), ..Filter::default() };
-            assert!(queries.ask(CoreQuery::KillOne(filter), CoreId(0), Token(n)), "{n}");
+            assert!(queries.ask(CoreQuery::List(filter), CoreId(0), Token(n)), "{n}");
         }
-        let query = CoreQuery::Kill(Filter::default());
+        let query = CoreQuery::List(Filter::default());
         assert!(!queries.ask(query.clone(), CoreId(1), Token(0)));
         let number = queries.unanswered(CoreId(0))[0].0;
-        queries.answer(CoreId(0), number, CoreAnswer::Killed(1));
+        queries.answer(CoreId(0), number, lines(&[1]));
         let late = Instant::now() + TIMEOUT;
         let replies = queries.take_finished(CoreId(0), late);
-        assert_eq!(replies[0], (Token(0), Reply::OK));
-        assert_eq!(replies[1], (Token(1), Reply::error("ERR No such client")));
+        assert_eq!(replies[0], (Token(0), Reply::Verbatim("id=1\n".to_owned())));
+        assert_eq!(replies[1], (Token(1), Reply::Verbatim(String::new())));
         assert_eq!(replies.len(), OPEN_MAX);
         assert!(queries.ask(query, CoreId(1), Token(0)));
-        assert_eq!(queries.take_finished(CoreId(1), late + TIMEOUT)[0].1, Reply::Integer(0));
+        assert_eq!(queries.take_finished(CoreId(1), late + TIMEOUT).len(), 1);
     }
 }

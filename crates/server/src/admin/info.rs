@@ -77,7 +77,10 @@ pub(super) fn role(state: &ClientState, view: &NodeView<'_>) -> Reply {
 /// The master, for a client that takes this node for a replica. To all others it is a master
 /// itself: it takes writes, and some clients would send none to a replica.
 pub(super) fn master<'a>(state: &ClientState, view: &NodeView<'a>) -> Option<&'a NodeInfo> {
-    view.map.node((view.master_for)(state.ip)?).filter(|_| state.via == Via::Plain)
+    let master = (view.master_for)(state.ip, state.was_told_replica.get());
+    let master = master.and_then(|it| view.map.node(it)).filter(|_| state.via == Via::Plain);
+    state.was_told_replica.set(master.is_some());
+    master
 }
 
 /// Collects the lines of the sections.

@@ -63,8 +63,9 @@ pub(crate) struct NodeView<'a> {
     pub(crate) dry_run: &'a dyn Fn(&[u8]) -> Reply,
     /// Whether a core can be reached, as far as this one knows.
     pub(crate) is_reachable: &'a dyn Fn(CoreAddr) -> bool,
-    /// The master of this node, if a Sentinel has given it to this host as a replica.
-    pub(crate) master_for: &'a dyn Fn(IpAddr) -> Option<NodeId>,
+    /// The master of this node, if a Sentinel has given it to this host as a replica, or if the
+    /// connection was told so before.
+    pub(crate) master_for: &'a dyn Fn(IpAddr, bool) -> Option<NodeId>,
     /// The clock skew between the nodes.
     pub(crate) wall_clocks: &'a dyn Fn() -> WallClocks,
     /// How the node does its I/O.

@@ -64,7 +64,7 @@ impl Fixture {
             me: self.config.core_addr(0),
             users: &CurrentUsers::new(self.config.password.as_ref()),
             is_peer_secret: &|text| text == b"peer-secret",
-            master_for: &|_| None,
+            master_for: &|_, _| None,
             login_delays: &self.login_delays,
             denials: &self.denials,
             timings: &self.timings,
@@ -297,31 +297,30 @@ fn small_commands_answer_like_redis() {
 fn client_list_and_kill_ask_all_cores() {
     let fixture = Fixture::new("");
     let all = Filter::default;
-    let of_type = |kind| CoreQuery::List(Filter { kind: Some(kind), ..all() });
+    let list = |filter| Outcome::CoreQuery(CoreQuery::List(filter));
+    let of_type = |kind| list(Filter { kind: Some(kind), ..all() });
+    let kill = |action, filter| Outcome::Kill(super::Kill { action, filter });
+    let close = |filter| kill(super::KillAction::Close, filter);
     let some = |text: &str| Some(text.to_owned());
     let cases = [
-        ("CLIENT LIST", CoreQuery::List(all())),
+        ("CLIENT LIST", list(all())),
         ("client list type NORMAL", of_type(ClientType::Normal)),
         ("CLIENT LIST TYPE pubsub", of_type(ClientType::Subscriber)),
-        ("CLIENT LIST ID 4 5", CoreQuery::List(Filter { ids: Some(vec![4, 5]), ..all() })),
-        ("CLIENT KILL a:1", CoreQuery::KillOne(Filter { addr: some("a:1"), ..all() })),
+        ("CLIENT LIST ID 4 5", list(Filter { ids: Some(vec![4, 5]), ..all() })),
         (
-            "CLIENT KILL ID 3",
-            CoreQuery::Kill(Filter { ids: Some(vec![3]), skip: Some(7), ..all() }),
+            "CLIENT KILL a:1",
+            kill(super::KillAction::CloseOne, Filter { addr: some("a:1"), ..all() }),
         ),
+        ("CLIENT KILL ID 3", close(Filter { ids: Some(vec![3]), skip: Some(7), ..all() })),
+        ("CLIENT KILL MAXAGE 3", close(Filter { age_ms_min: 3000, skip: Some(7), ..all() })),
         (
             "CLIENT KILL ADDR a:1 LADDR b:2 SKIPME no USER default",
-            CoreQuery::Kill(Filter {
-                addr: some("a:1"),
-                laddr: some("b:2"),
-                user: some("default"),
-                ..all()
-            }),
+            close(Filter { addr: some("a:1"), laddr: some("b:2"), user: some("default"), ..all() }),
         ),
     ];
     for (line, want) in cases {
         let outcome = fixture.outcome(&mut state(Via::Plain, &fixture.config), line);
-        assert_eq!(outcome, Outcome::CoreQuery(want), "{line}");
+        assert_eq!(outcome, want, "{line}");
     }
     let refusals = [
         ("CLIENT LIST ID", "ERR syntax error"),
@@ -330,6 +329,8 @@ fn client_list_and_kill_ask_all_cores() {
         ("CLIENT KILL", "ERR wrong number of arguments for 'client|kill' command"),
         ("CLIENT KILL ID 0", "ERR client-id should be greater than 0"),
         ("CLIENT KILL ID 1 ADDR", "ERR syntax error"),
+        ("CLIENT KILL MAXAGE 0", "ERR maxage should be greater than 0"),
+        ("CLIENT KILL MAXAGE x", "ERR maxage is not an integer or out of range"),
         ("CLIENT KILL USER root", "ERR No such user 'root'"),
     ];
     for (line, want) in refusals {

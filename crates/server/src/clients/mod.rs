@@ -345,6 +345,7 @@ impl Clients {
         }
         self.tick_doubts(ring, context);
         self.tick_monitors(ring, context);
+        self.tick_requests_to_nodes(ring, context);
         while let Some(deadline) = self.draining.next() {
             let client = self.table.get_mut(deadline.index);
             if self.draining.ends(&deadline, client, ring) {
@@ -394,7 +395,7 @@ impl Clients {
     /// those that are done.
     pub(crate) fn flush(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         if context.shared.core_queries.any() {
-            self.answer_core_queries(ring, context);
+            self.answer_core_queries(context);
         }
         self.has_work = false;
         if !self.table.touched().is_empty() {

@@ -3,6 +3,7 @@
 //!
 //! Not here: its buffers (`input`, `output`) and the commands (`admin`).
 
+use std::cell::Cell;
 use std::fmt::Write;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -77,6 +78,8 @@ pub(crate) struct ClientState {
     pub(crate) order: PipelineOrder,
     /// The kind of port that accepted the connection.
     pub(crate) via: Via,
+    /// It was last told that this node is a replica.
+    pub(crate) was_told_replica: Cell<bool>,
     /// Name given by the client; empty if none.
     pub(crate) name: String,
     /// Name of the client's library; empty if unknown.
@@ -152,6 +155,7 @@ impl ClientState {
             read_mode: first_read_mode(config),
             order: first_order(via, config),
             via,
+            was_told_replica: Cell::new(false),
             name: String::new(),
             lib_name: String::new(),
             lib_ver: String::new(),
@@ -203,6 +207,11 @@ impl ClientState {
         self.active = now;
         self.last_command = command;
         self.commands += 1;
+    }
+
+    /// The time since it was accepted.
+    pub(crate) const fn age_ms(&self, now: WallMillis) -> u64 {
+        now.0.saturating_sub(self.created.0)
     }
 
     /// Whether its last command is one of those that the tools of an operator send.

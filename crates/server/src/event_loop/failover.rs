@@ -9,6 +9,8 @@ use crate::shared::{Health, Phase, Shared};
 
 /// Ticks between two looks at the databases of all connections.
 const DATABASES_TICKS: u64 = 50;
+/// The same for the clients of replicas, while nodes change their roles.
+const REPLICA_CLIENTS_TICKS: u64 = 10;
 
 /// Called before each tick of the engine.
 pub(super) fn tick(
@@ -21,6 +23,13 @@ pub(super) fn tick(
     let (config, failover) = (&shared.config, &shared.failover);
     if ticks.is_multiple_of(DATABASES_TICKS) {
         clients.databases().for_each(|it| failover.note_database(it));
+    }
+    // StackExchange.Redis asks for replicas only once. Its new connection to a former master, or to
+    // a node that has restarted, must not find a second master.
+    if ticks.is_multiple_of(REPLICA_CLIENTS_TICKS)
+        && failover.expects_reconnects(core.config().map.nodes().len())
+    {
+        clients.replica_clients().into_iter().for_each(|it| _ = failover.note_replica_client(it));
     }
     // They close their connections without waiting for replies. Redisson also sends its pops again,
     // and drops the second element if both are answered.

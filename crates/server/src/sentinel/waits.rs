@@ -98,5 +98,7 @@ async fn fail_over(monitor: &Monitor, name: &[u8], client: SocketAddr) -> Result
     let is_replaced = |view: &View| view.masters.get(at).is_some_and(|it| it.epoch > old.epoch);
     monitor.wait_until(is_replaced).await.then_some(()).ok_or_else(|| {
         Reply::error("NOGOODSLAVE this node reaches no other fit node; see `coracle ctl status`")
-    })
+    })?;
+    monitor.shared.failover.dismiss(old.node.id);
+    Ok(())
 }

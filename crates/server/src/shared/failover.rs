@@ -1,7 +1,7 @@
 //! The exchange between the core that takes part in the failover of clients, the other cores, and
 //! the Sentinel port (`docs/internals/sentinel.md`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,12 +24,18 @@ struct State {
     ticked_at: Option<Instant>,
     /// When this node last ceased to be a master.
     replaced_at: Option<Instant>,
+    /// When it last became one.
+    promoted_at: Option<Instant>,
+    /// When any master was last replaced.
+    switched_at: Option<Instant>,
     /// Those of all nodes.
     replica_clients: Vec<u64>,
     own_replica_clients: BTreeMap<u64, Instant>,
     databases: BTreeMap<Database, Instant>,
     /// The epochs of the masters that `SENTINEL FAILOVER` wants replaced, by name.
     to_replace: BTreeMap<usize, u64>,
+    /// The masters that it has replaced, and that have not been told.
+    dismissed: BTreeSet<NodeId>,
     is_withdrawn: bool,
     /// The engine is to be told something before the next heartbeat interval.
     is_urgent: bool,
@@ -66,6 +72,11 @@ impl Failover {
         lock(&self.state).replaced_at.is_some_and(|at| at.elapsed() < DEPARTURE)
     }
 
+    /// When this node last became a master.
+    pub(crate) fn promoted_at(&self) -> Option<Instant> {
+        lock(&self.state).promoted_at
+    }
+
     /// Publishes the view of a core, which may have changed.
     pub(crate) fn publish(&self, core: &Core) {
         let mut state = lock(&self.state);
@@ -73,6 +84,13 @@ impl Failover {
         let mut masters = state.view.masters.iter().zip(&view.masters);
         if masters.any(|(old, new)| old.node == me && new.node != me) {
             state.replaced_at = Some(Instant::now());
+        }
+        if state.view.masters.iter().zip(&view.masters).any(|(old, new)| old.node != new.node) {
+            state.switched_at = Some(Instant::now());
+        }
+        let is_master = |view: &FailoverView| view.masters.iter().any(|it| it.node == me);
+        if is_master(view) && !is_master(&state.view) {
+            state.promoted_at = Some(Instant::now());
         }
         state.view.clone_from(view);
         state.replica_clients = core.replica_clients().collect();
@@ -112,14 +130,35 @@ impl Failover {
         is_new
     }
 
-    /// The master of node `me`, if a Sentinel has given that to this host as a replica.
-    pub(crate) fn master_for(&self, host: IpAddr, me: NodeId) -> Option<NodeId> {
+    /// Whether clients may be about to connect again: to a former master, or to one of so many
+    /// nodes when it returns.
+    pub(crate) fn expects_reconnects(&self, node_count: usize) -> bool {
+        let State { view, switched_at, .. } = &*lock(&self.state);
+        let lacks_node = !view.masters.is_empty() && view.fit.len() < node_count;
+        lacks_node || switched_at.is_some_and(|at| at.elapsed() < DEPARTURE)
+    }
+
+    /// The master of node `me`, if a Sentinel has given that to this host as a replica, or if the
+    /// connection `was_told` so before.
+    pub(crate) fn master_for(&self, host: IpAddr, was_told: bool, me: NodeId) -> Option<NodeId> {
         let State { view, replica_clients, .. } = &*lock(&self.state);
-        let is_replica = view.fit.contains(&me)
-            // A client may learn of this node's appointment before the node does.
-            && view.masters.iter().all(|it| it.node != me && it.is_confirmed)
-            && replica_clients.contains(&hash_of(host));
+        let is_listed = || {
+            view.fit.contains(&me)
+                // A client may learn of this node's appointment before the node does.
+                && view.masters.iter().all(|it| it.is_confirmed)
+                && replica_clients.contains(&hash_of(host))
+        };
+        let is_replica = view.masters.iter().all(|it| it.node != me) && (was_told || is_listed());
         view.masters.first().filter(|_| is_replica).map(|it| it.node)
+    }
+
+    /// Has a former master close its connections.
+    pub(crate) fn dismiss(&self, node: NodeId) {
+        lock(&self.state).dismissed.insert(node);
+    }
+
+    pub(crate) fn take_dismissed(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut lock(&self.state).dismissed)
     }
 
     /// Asks for [`Core::replace_master`].

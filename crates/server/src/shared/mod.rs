@@ -54,6 +54,17 @@ pub(crate) use self::stop::{POPS_MAX, Phase, RESIGN_MAX, Stop};
 /// logged and reported: no start and no failover takes as long.
 const LEADERLESS_TIMEOUTS_MAX: u32 = 10;
 
+const CLIENT_IDS_PER_NODE: u64 = 1_000_000_000_000;
+
+fn client_id_prefix(node: NodeId) -> u64 {
+    u64::from(node.get()) % (i64::MAX.unsigned_abs() / CLIENT_IDS_PER_NODE)
+}
+
+/// Whether a client with this id can be on this node.
+pub(crate) fn has_client_id(node: NodeId, id: u64) -> bool {
+    id / CLIENT_IDS_PER_NODE == client_id_prefix(node)
+}
+
 /// The published statistics of one core.
 #[derive(Default)]
 struct Published {
@@ -211,12 +222,10 @@ impl Shared {
         Arc::clone(&self.config.security.current().peer_secrets)
     }
 
-    /// An id for a new client. It begins with the id of the node, because `CLIENT LIST` shows those
-    /// of all nodes, and the id of another node's client must name none here.
+    /// An id for a new client. It begins with the id of the node, and so is unique in the cluster.
     pub(crate) fn next_client_id(&self) -> u64 {
-        const PER_NODE: u64 = 1_000_000_000_000;
-        let node = u64::from(self.node().get()) % (i64::MAX.unsigned_abs() / PER_NODE);
-        node * PER_NODE + self.client_ids.fetch_add(1, Ordering::Relaxed)
+        client_id_prefix(self.node()) * CLIENT_IDS_PER_NODE
+            + self.client_ids.fetch_add(1, Ordering::Relaxed)
     }
 
     /// Whether one more client is allowed, given the exact number of this core and the last

@@ -1,11 +1,12 @@
-//! This core's part in core queries: lists or closes its connections, and reports its digests.
+//! This core's part in core queries: lists its connections, and reports its digests. Also closes
+//! and unblocks connections.
 
 use std::time::Instant;
 
 use coracle_engine::{Core, Unblock};
 use coracle_ring::Ring;
 
-use crate::admin::{CoreAnswer, CoreQuery, Filter, digest_rows};
+use crate::admin::{CoreAnswer, CoreQuery, Filter, Kill, KillAction, digest_rows};
 use crate::clients::connection::Connection;
 use crate::clients::lifecycle::Closing;
 use crate::clients::{Clients, Context};
@@ -13,25 +14,15 @@ use crate::clients::{Clients, Context};
 impl Clients {
     /// Answers the open queries, and sends the replies of finished ones to the clients of this core
     /// that opened them.
-    pub(in crate::clients) fn answer_core_queries(
-        &mut self,
-        ring: &mut Ring,
-        context: &mut Context<'_>,
-    ) {
+    pub(in crate::clients) fn answer_core_queries(&mut self, context: &mut Context<'_>) {
         let (queries, here) = (&context.shared.core_queries, context.me.core);
         for (number, query) in queries.unanswered(here) {
             let answer = match query {
                 CoreQuery::List(filter) => {
                     let selected =
-                        self.table.iter().filter(|connection| filter.matches(&connection.state));
+                        self.table.iter().filter(|it| filter.matches(&it.state, context.now));
                     let line = |c: &Connection| (c.state.id, c.line(context.now));
                     CoreAnswer::Lines(selected.map(line).collect())
-                }
-                CoreQuery::Kill(filter) | CoreQuery::KillOne(filter) => {
-                    CoreAnswer::Killed(self.kill(&filter, ring, context))
-                }
-                CoreQuery::Unblock(id, how) => {
-                    CoreAnswer::Killed(self.unblock(id, how, context).into())
                 }
                 CoreQuery::Digests { now } => CoreAnswer::Digests(digest_rows(context.core, now)),
             };
@@ -42,9 +33,23 @@ impl Clients {
         }
     }
 
-    /// `CLIENT UNBLOCK`. Returns whether the client of this id is here, and was blocked.
-    fn unblock(&self, id: u64, how: Unblock, context: &mut Context<'_>) -> bool {
-        let blocked = self.table.iter().find(|it| it.state.id == id && it.blocking.is_blocked());
+    /// This core's part of `CLIENT KILL` or `UNBLOCK`. Returns the number of connections.
+    pub(in crate::clients) fn execute_kill(
+        &mut self,
+        kill: &Kill,
+        ring: &mut Ring,
+        context: &mut Context<'_>,
+    ) -> u64 {
+        match kill.action {
+            KillAction::Close | KillAction::CloseOne => self.kill(&kill.filter, ring, context),
+            KillAction::Unblock(how) => self.unblock(&kill.filter, how, context).into(),
+        }
+    }
+
+    /// `CLIENT UNBLOCK`. Returns whether the client is here, and was blocked.
+    fn unblock(&self, filter: &Filter, how: Unblock, context: &mut Context<'_>) -> bool {
+        let mut blocked = self.table.iter().filter(|it| it.blocking.is_blocked());
+        let blocked = blocked.find(|it| filter.matches(&it.state, context.now));
         blocked.map(|connection| context.core.unblock(connection.client(), how)).is_some()
     }
 
@@ -59,7 +64,7 @@ impl Clients {
     fn kill(&mut self, filter: &Filter, ring: &mut Ring, context: &mut Context<'_>) -> u64 {
         let mut count = 0;
         for index in 0..self.table.slot_count() {
-            if self.table.get(index).is_some_and(|it| filter.matches(&it.state)) {
+            if self.table.get(index).is_some_and(|it| filter.matches(&it.state, context.now)) {
                 count += 1;
                 self.kill_one(index, ring, context);
             }

@@ -17,7 +17,7 @@ use crate::clients::connection::Connection;
 use crate::clients::context::Context;
 use crate::clients::lifecycle::{Closing, stale, stopping};
 use crate::clients::output::large_replies::OnKeys;
-use crate::clients::pubsub::{commands as pubsub, key_counts};
+use crate::clients::pubsub::{commands as pubsub, key_counts, kills};
 use crate::clients::state::ClientState;
 use crate::clients::tracking::commands as tracking;
 use crate::clients::transaction::Keyless;
@@ -98,6 +98,7 @@ pub(crate) fn run(connection: &mut Connection, call: &Call<'_>, context: &mut Co
             let token = connection.expect_exclusive();
             context.pubsub.change_pause(token, change, context.now, &context.shared.copies);
         }
+        Outcome::Kill(kill) => kills::begin(connection, kill, context),
         Outcome::CoreQuery(query) => {
             let token = connection.expect_exclusive();
             if !context.shared.core_queries.ask(query, context.me.core, token) {
@@ -165,7 +166,9 @@ pub(crate) fn with_view<T>(context: &Context<'_>, look: impl FnOnce(&NodeView<'_
         load: &|| core.load(),
         store_configuration: &|next| core.store_configuration(next, context.now),
         dry_run: &|frames| context.peers.dry_run(frames, context.shared),
-        master_for: &|host| context.shared.failover.master_for(host, context.me.node),
+        master_for: &|host, was_told| {
+            context.shared.failover.master_for(host, was_told, context.me.node)
+        },
         wall_clocks: &|| core.wall_clocks(),
         backend: context.shared.backend(),
         is_reachable: &|addr| core.is_reachable(addr) && context.peers.reaches(addr),

@@ -2,6 +2,9 @@
 //! it cannot serve. Libraries ask their Sentinels again only after a connection has failed, and not
 //! after an error.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
 use coracle_engine::{Database, Reply, Token, Via};
 use coracle_ring::Ring;
 
@@ -28,6 +31,12 @@ impl Clients {
     /// The database of each connection. In a split, they decide which side keeps the clients.
     pub(crate) fn databases(&self) -> impl Iterator<Item = Database> {
         self.table.iter().map(|it| it.state.selection.database())
+    }
+
+    /// The hosts whose connections have been told that this node is a replica.
+    pub(crate) fn replica_clients(&self) -> BTreeSet<IpAddr> {
+        let told = self.table.iter().filter(|it| it.state.was_told_replica.get());
+        told.map(|it| it.state.ip).collect()
     }
 
     /// Closes the connections that wait for elements or messages that may never come.

@@ -34,7 +34,7 @@ pub(super) enum Closing {
     /// A command has failed whose reply was muted.
     MutedFailure,
     GuessedClientId,
-    /// By `CLIENT KILL`, or by a change of its user.
+    /// By `CLIENT KILL` or `SENTINEL FAILOVER`, or by a change of its user.
     Killed,
     NodeStops,
 }

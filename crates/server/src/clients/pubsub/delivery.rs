@@ -15,7 +15,7 @@ use super::fragments::FRAGMENT;
 use super::invalidations::{FIND, INVALIDATE};
 use super::queries::{self, answer_of};
 use super::script_messages::ScriptMessage;
-use super::{Delivery, PubSub, pause, script_queries, sharing};
+use super::{Delivery, PubSub, dismissals, kills, pause, script_queries, sharing};
 use crate::admin;
 use crate::broadcast::{Event, Item, strings};
 use crate::clients::connection::Connection;
@@ -128,6 +128,13 @@ impl Clients {
                 let answer = match name {
                     pause::NAME => self.answer_pause(&args, context),
                     b"client|list" => self.list(&args, steps, context),
+                    kills::NAME => {
+                        *steps += self.table.slot_count();
+                        kills::answer(&args, context.me.node, |it| {
+                            self.execute_kill(&it, ring, context)
+                        })
+                    }
+                    dismissals::NAME => self.dismiss(&args, context),
                     FIND | INVALIDATE => self.answer_for_target(&item, context.pubsub),
                     _ if name.starts_with(sharing::PREFIX) => sharing::answer(&item, context),
                     _ if let Some(keys) =
@@ -164,9 +171,8 @@ impl Clients {
     fn list(&self, options: &[&[u8]], steps: &mut usize, context: &Context<'_>) -> Vec<u8> {
         let Ok(filter) = admin::list_filter(options) else { return Vec::new() };
         *steps += self.table.slot_count();
-        answer_of(
-            self.table.iter().filter(|it| filter.matches(&it.state)).map(|it| it.line(context.now)),
-        )
+        let selected = self.table.iter().filter(|it| filter.matches(&it.state, context.now));
+        answer_of(selected.map(|it| it.line(context.now)))
     }
 
     /// Tries the next pattern, or ends the delivery if there is none.

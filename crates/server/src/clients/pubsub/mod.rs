@@ -7,10 +7,12 @@
 
 pub(super) mod commands;
 mod delivery;
+mod dismissals;
 mod fragments;
 mod invalidations;
 pub(super) mod key_counts;
 pub(super) mod keyspace;
+pub(super) mod kills;
 mod pause;
 mod pause_state;
 mod queries;
@@ -59,8 +61,10 @@ enum Waiter {
     /// They are scripts for the cache, and perhaps for the client with this slot and id.
     Scripts(Option<(usize, u64)>),
     SentinelPorts,
-    /// `INFO`, with its text up to the counts of keys.
-    KeyCounts(Token, String),
+    /// The calls of `INFO` that wait for the counts of keys.
+    KeyCounts,
+    /// The `CLIENT KILL` or `UNBLOCK` with this number.
+    Kill(u64),
     /// The held `CLIENT TRACKING` of the client with this slot and id.
     TargetSearch((usize, u64)),
     /// Such a client has an invalidation for the target with this id.
@@ -102,6 +106,9 @@ pub(crate) struct PubSub {
     /// The targets of redirects by id, each with its slot and the cores of its trackers.
     targets: BTreeMap<u64, (usize, BTreeSet<CoreAddr>)>,
     sharing: Sharing,
+    kills: kills::Kills,
+    key_counts: key_counts::KeyCounts,
+    dismissal: Option<dismissals::Dismissal>,
     pause: Draining,
     /// The message that is being delivered, if that takes several turns.
     delivery: Option<Delivery>,
@@ -139,6 +146,9 @@ impl PubSub {
             index: Index::new(memory / 2, filter(), me.core),
             targets: BTreeMap::new(),
             sharing: Sharing::default(),
+            kills: kills::Kills::default(),
+            key_counts: key_counts::KeyCounts::default(),
+            dismissal: None,
             pause: Draining::default(),
             delivery: None,
             backlog: Backlog::default(),
@@ -281,12 +291,11 @@ impl PubSub {
             Waiter::Nobody
             | Waiter::Scripts(_)
             | Waiter::SentinelPorts
+            | Waiter::KeyCounts
+            | Waiter::Kill(_)
             | Waiter::Pause(_)
             | Waiter::TargetSearch(_)
             | Waiter::Redirect(..) => return None,
-            Waiter::KeyCounts(token, text) => {
-                return Some((token, queries::with_key_counts(text, answers)));
-            }
             Waiter::Reply(token, reply) => return Some((token, reply)),
             Waiter::Command(token, merge) => (token, None, merge),
             Waiter::Part(token, at, merge) => (token, Some(at), merge),

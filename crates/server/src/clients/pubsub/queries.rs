@@ -1,7 +1,7 @@
 //! `PUBSUB`, and `CLIENT LIST` on the plain port: each core answers for its own clients, and the
 //! asking core merges the answers. An answer is a list of strings.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coracle_acl::User;
@@ -190,20 +190,4 @@ pub(super) fn answer_of(strings: impl Iterator<Item = impl AsRef<[u8]>>) -> Vec<
         }
     }
     answer
-}
-
-/// Ends the text of `INFO` with the sums of the keys that the cores lead.
-pub(super) fn with_key_counts(mut text: String, answers: &[Vec<u8>]) -> Reply {
-    let mut sums = BTreeMap::<_, (u64, u64)>::new();
-    for counts in answers.iter().flat_map(|answer| strings(answer)) {
-        let &[number, keys, expires] = counts.as_chunks().0 else { continue };
-        let [number, keys, expires] = [number, keys, expires].map(u64::from_le_bytes);
-        let sum = sums.entry(number).or_default();
-        *sum = (sum.0.saturating_add(keys), sum.1.saturating_add(expires));
-    }
-    let line = |(number, (keys, expires))| {
-        format!("db{number}:keys={keys},expires={expires},avg_ttl=0\r\n")
-    };
-    text.extend(sums.into_iter().map(line));
-    Reply::Verbatim(text)
 }

@@ -9,11 +9,12 @@ use std::collections::HashSet;
 
 use coracle_engine::{Reply, Token};
 use coracle_raft::NodeId;
+use coracle_ring::Ring;
 use coracle_script::Sha;
 
 use super::fragments::Outgoing;
 use super::queries::answer_of;
-use super::{PubSub, Waiter, key_counts, pause, script_queries};
+use super::{PubSub, Waiter, key_counts, kills, pause, script_queries};
 use crate::broadcast::{Item, Kind, strings};
 use crate::clients::commands::waiting::Waiting;
 use crate::clients::{Clients, Context};
@@ -84,6 +85,25 @@ impl PubSub {
 }
 
 impl Clients {
+    /// Advances what this core asks of other nodes for its clients.
+    pub(in crate::clients) fn tick_requests_to_nodes(
+        &mut self,
+        ring: &Ring,
+        context: &mut Context<'_>,
+    ) {
+        self.reply_all(kills::tick(context), context);
+        self.reply_all(key_counts::tick(context), context);
+        self.tick_dismissals(ring, context);
+    }
+
+    fn reply_all(
+        &mut self,
+        replies: impl IntoIterator<Item = (Token, Reply)>,
+        context: &mut Context<'_>,
+    ) {
+        replies.into_iter().for_each(|(token, reply)| self.reply(token, reply, context));
+    }
+
     /// Answers a `SCRIPT LOAD` that a worker has compiled, once the other nodes have the script.
     pub(crate) fn script_loaded(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
         let sha = if let Reply::Bulk(digest) = &reply { Sha::parse(digest) } else { None };
@@ -109,6 +129,10 @@ impl Clients {
                 client.into_iter().for_each(|it| self.wake(it, Waiting::end_script_lookup));
             }
             Waiter::Script(query, merge) => script_queries::finish(query, merge, answers, context),
+            Waiter::KeyCounts => self.reply_all(key_counts::answered(answers, context), context),
+            Waiter::Kill(number) => {
+                self.reply_all(kills::answered(number, answers, context), context);
+            }
             Waiter::SentinelPorts => {
                 for answer in answers {
                     if let &[a, b, c, d, low, high] = &answer[..] {

@@ -152,6 +152,7 @@ impl Failover {
             lacks_leaders,
             is_partitioned: nodes.own.is_partitioned,
             fit: nodes.with(ctx, |it| it == Contact::Fit),
+            ended: nodes.with(ctx, |it| it == Contact::Ended),
             masters: nodes.own.masters.iter().map(master).collect(),
         }
     }
