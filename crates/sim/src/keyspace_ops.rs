@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::history::{Bytes, Op, OpKind, Outcome, Reply};
+use crate::pops::state::JOBS;
 use crate::transactions::is_in_a_set;
 use crate::waits::keys::is_of_listers;
 
@@ -84,13 +85,14 @@ pub(crate) fn spread(
     }
     for command in keyspace_ops {
         let is_known = |name: &&Vec<u8>| {
-            // Keys with an expiry and those of listers are in no history, those of transactions in
-            // their own.
+            // Keys with an expiry and those of listers and pops are in no history, those of
+            // transactions in their own.
             let name = coracle_engine::command::owning_queue(name);
             first.contains_key(name)
                 || is_expiring(name)
                 || is_in_a_set(name)
                 || is_of_listers(name)
+                || name == JOBS.as_bytes()
         };
         if let Some(name) = command.did.names().into_iter().find(|name| !is_known(name)) {
             let name = String::from_utf8_lossy(name);

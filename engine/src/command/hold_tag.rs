@@ -62,7 +62,7 @@ impl<'a> HoldTag<'a> {
         let (released, fates) =
             rest.split_at_checked(8 * usize::from(u16::from_le_bytes(*count)))?;
         let (number, holder) = (u64::from_le_bytes(*number), decode_holder(*holder));
-        (!fates.is_empty()).then(|| Self {
+        (!fates.is_empty()).then_some(Self {
             number,
             holder,
             released: released.as_chunks().0,

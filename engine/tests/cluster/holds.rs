@@ -1,8 +1,8 @@
 //! Pops with default settings: what becomes of an element follows from what is known of its reply.
 
 use coracle_driver::testing::Cluster;
-use coracle_engine::Delivery;
 use coracle_engine::testing::{addr, show};
+use coracle_engine::{Delivery, DiskSpace};
 
 use crate::cross_shard::{call, cluster_of, multi, total};
 use crate::redelivery::{RETURN_STEPS, SECOND, Worker, holds};
@@ -192,7 +192,31 @@ fn a_blocking_pop_outwaits_a_stall_and_takes_the_first_element() {
 }
 
 #[test]
-fn a_job_of_a_known_library_returns_only_if_its_node_has_failed() {
+pub(crate) fn a_pop_that_fails_in_a_stall_takes_nothing() {
+    let mut cluster = cluster();
+    let queues = Vec::from_iter((0..12).map(|it| format!("orders-{it}")));
+    queues.iter().for_each(|it| _ = call(&mut cluster, 1, &format!("RPUSH {it} first second")));
+    [2, 3].into_iter().for_each(|node| cluster.pause(node, true));
+    let mut pops = Vec::new();
+    for queue in &queues {
+        let mut worker = Worker::on(1);
+        pops.push((worker.send(&mut cluster, &format!("LPOP {queue}")), worker));
+    }
+    cluster.run(15 * SECOND);
+    for (token, worker) in pops {
+        assert!(!show(&cluster.wait(token)).contains("first"));
+        worker.tell(&mut cluster, Delivery::Sent);
+    }
+    [2, 3].into_iter().for_each(|node| cluster.pause(node, false));
+    cluster.run(RETURN_STEPS);
+    for queue in &queues {
+        let left = call(&mut cluster, 1, &format!("LRANGE {queue} 0 -1"));
+        assert_eq!(left, "[$first $second]", "an element is destroyed");
+    }
+}
+
+#[test]
+pub(crate) fn a_job_of_a_known_library_returns_only_if_its_node_has_failed() {
     let cases = [
         ("close", false),
         ("stop", false),
@@ -202,6 +226,7 @@ fn a_job_of_a_known_library_returns_only_if_its_node_has_failed() {
         ("kill", true),
         ("stall, close", true),
         ("pause, close", true),
+        ("full disk, close", true),
     ];
     let queues = ["celery", "queue:default", "rq:queue:high"];
     for ((events, returns), queue) in cases.into_iter().zip(queues.into_iter().cycle()) {
@@ -214,6 +239,12 @@ fn a_job_of_a_known_library_returns_only_if_its_node_has_failed() {
                 "close" | "QUIT" => worker.take().unwrap().end(&mut cluster, event),
                 "pop" => _ = worker.as_mut().unwrap().call(&mut cluster, "BRPOP other 0.3"),
                 "kill" => cluster.kill(4),
+                "full disk" => {
+                    for space in [DiskSpace::Low, DiskSpace::Ample] {
+                        (1..=3).for_each(|node| cluster.set_disk_space(node, space));
+                        cluster.run(2 * SECOND);
+                    }
+                }
                 "wait" => cluster.run(40 * SECOND),
                 "stop" => {
                     cluster.core_mut(addr(4, 0)).end_delivered_holds();
@@ -233,7 +264,8 @@ fn a_job_of_a_known_library_returns_only_if_its_node_has_failed() {
         }
         cluster.run(RETURN_STEPS);
         let want = if returns { format!("[${queue}]") } else { "[]".to_owned() };
-        assert_eq!((call(&mut cluster, 1, "KEYS *"), holds(&mut cluster)), (want, 0), "{events}");
+        let left = (call(&mut cluster, 1, "KEYS *"), holds(&mut cluster));
+        assert_eq!(left, (want, 0), "lost or repeated: {events}");
     }
 }
 

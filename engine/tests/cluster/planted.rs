@@ -65,6 +65,19 @@ fn held_expiry_finds_planted_bugs() {
 }
 
 #[test]
+fn holds_find_planted_bugs() {
+    use crate::holds::*;
+    check(&[
+        (Bug::UncertainPopForgotten, a_pop_that_fails_in_a_stall_takes_nothing, "destroyed"),
+        (
+            Bug::TroubleIgnored,
+            a_job_of_a_known_library_returns_only_if_its_node_has_failed,
+            "lost or repeated",
+        ),
+    ]);
+}
+
+#[test]
 fn steady_expiry_finds_planted_bugs() {
     use crate::steady_expiry::*;
     check(&[

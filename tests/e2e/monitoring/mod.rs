@@ -56,7 +56,7 @@ fn scrape(port: u16) -> String {
 }
 
 /// The sum of the series that `selector` names: a metric, or a metric with all its labels.
-pub fn sum(port: u16, selector: &str) -> f64 {
+pub(crate) fn sum(port: u16, selector: &str) -> f64 {
     let text = scrape(port);
     let rests = text.lines().filter_map(|line| line.strip_prefix(selector));
     let values: Vec<f64> = rests

@@ -71,13 +71,16 @@ impl World {
     fn step_actor(&mut self, index: usize, actor: &mut Actor, runs: bool) -> Result<bool, String> {
         // The loss of a job that is delivered and not recorded would be its worker's own fault.
         let is_recording = actor.sent.iter().any(|it| it.1 == Sent::Record);
-        if !is_recording && (!runs || (self.faulty && self.rng.chance(0.04))) {
+        let is_waiting = actor.sent.iter().any(|it| it.2.is_none());
+        // Only a patient client ever learns that an outcome is unknown.
+        let may_leave = self.faulty && !(is_waiting && index % 2 == 1);
+        if !is_recording && (!runs || (may_leave && self.rng.chance(0.04))) {
             if self.faulty && self.rng.chance(0.2) {
                 self.send_replies(actor, Delivery::Unknown)?;
             }
             return Ok(false);
         }
-        if actor.sent.iter().any(|it| it.2.is_none()) {
+        if is_waiting {
             return Ok(true);
         }
         let has_popped = actor.sent.iter().any(|it| matches!(it.1, Sent::Pop(_)));

@@ -9,7 +9,7 @@ use crate::queue::Micros;
 /// They begin like the keys that no history has, except for that of Celery.
 pub(super) const LISTS: [&str; 2] = ["xpops:a", "xpops:b"];
 pub(super) const SORTED_SETS: [&str; 2] = ["xpops:y", "xpops:z"];
-pub(super) const JOBS: &str = "celery";
+pub(crate) const JOBS: &str = "celery";
 
 #[derive(Default)]
 pub(crate) struct Pops {

@@ -14,7 +14,7 @@ use crate::core::holds::ledger::{Numbers, RELEASES_MAX};
 use crate::core::holds::requests::Purpose;
 use crate::core::memory_reports::MemoryLevel;
 use crate::core::outages;
-use crate::core::space::memory;
+use crate::core::space::{disk_space, memory};
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, TaskOutcome, limit};
 use crate::{ClientId, CoreAddr, Delivery, Request, Token};
@@ -309,6 +309,7 @@ impl Core {
         if holds.clients.lasting > 0
             && (ctx.clocks.boot_ms() >= holds.looked_at_ms + PAUSE_MS
                 || memory::worst_level(ctx) == MemoryLevel::Full
+                || disk_space::may_refuse(ctx)
                 || outages::is_any_overdue(ctx))
         {
             self.note_trouble();

@@ -63,7 +63,7 @@ impl Requests {
         let purpose = self.open.remove(&number).expect("it is answered once");
         match (&purpose, reply) {
             (Purpose::Requeue, Some(Reply::Integer(count))) => {
-                self.requeued += count.unsigned_abs()
+                self.requeued += count.unsigned_abs();
             }
             (Purpose::Bury, Some(Reply::Integer(count))) => self.dead += count.unsigned_abs(),
             _ => {}

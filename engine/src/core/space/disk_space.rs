@@ -130,8 +130,7 @@ pub(in crate::core) fn has_disk_for(ctx: &Context, id: GroupId, adds: Adds) -> b
     if needed_room(ctx, 0) > room {
         return false;
     }
-    let others_have = ctx.short_of_space_at.is_none_or(|tick| !is_recent(ctx, tick));
-    if others_have && ctx.space == DiskSpace::Ample {
+    if !is_any_short_of_space(ctx) {
         return true;
     }
     let worst = match adds {
@@ -203,6 +202,16 @@ pub(in crate::core) fn shed_for_space(ctx: &mut Context, id: GroupId) -> bool {
         }
         Err(error) => matches!(error, TransferError::InProgress { .. }),
     }
+}
+
+/// Whether the disks may refuse some write.
+pub(in crate::core) fn may_refuse(ctx: &Context) -> bool {
+    needed_room(ctx, 0) > ctx.room.for_data || is_any_short_of_space(ctx)
+}
+
+/// Whether any disk is filling up, as far as is known.
+fn is_any_short_of_space(ctx: &Context) -> bool {
+    ctx.space != DiskSpace::Ample || ctx.short_of_space_at.is_some_and(|tick| is_recent(ctx, tick))
 }
 
 /// Whether the disk of `addr` is filling up, as far as is known.
