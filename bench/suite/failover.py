@@ -108,7 +108,7 @@ def redelivery(stack: ExitStack) -> None:
 def sentinel(_: ExitStack) -> None:
     if Run.is_quick:
         return print("The client tests run the short form of `sentinel`.")
-    for library in ("celery", "sidekiq", "bullmq"):
+    for library in ("celery", "sidekiq", "bullmq", "rq"):
         job_queues.need_library(library)
     env = {"CORACLE_BINARY": programs.coracle(), "NODE_PATH": job_queues.node_path()}
     env = os.environ | env | {"QUEUE_JOBS": str(JOBS.value)}

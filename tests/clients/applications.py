@@ -64,9 +64,10 @@ class Application:
         self.processes.append(Process(name, command, log, cwd=self.folder, **options))
         return self.processes[-1].child
 
-    def start_worker(self):
+    def start_worker(self, is_supervised=False):
+        """The worker of RQ ends at any error, so it is always started again."""
         command = [PYTHON, "-m"] * (self.suffix == "py") + self.worker_line.split()
-        self.start("worker", SUPERVISOR * (self.library == "RQ") + command)
+        self.start("worker", SUPERVISOR * (is_supervised or self.library == "RQ") + command)
 
     def start_producer(self, rate, is_steady):
         """It sends up to `rate` jobs per second until `has_enough`. Unless it `is_steady`, it slows

@@ -72,11 +72,11 @@ def running(kind, *arguments, **options):
     print(f"logs and data are in {folder}", flush=True)
     with contextlib.ExitStack() as stack:
 
-        def application(library, more_settings="", starts=True, sentinel=None):
+        def application(library, more_settings="", starts=True, sentinel=None, is_supervised=False):
             it = Application(library, folder, more_settings, sentinel)
             stack.callback(it.stop)
             if starts:
-                it.start_worker()
+                it.start_worker(is_supervised)
                 rate = 3 if library not in MEASURED else 70 if JOBS else 20
                 it.start_producer(rate, is_steady=JOBS > 0 and library in MEASURED)
             return it
@@ -263,7 +263,8 @@ def _():
 def measure(program=None):
     system = (RedisWithSentinels, program) if program else (Coracle, SETTINGS)
     with running(*system) as (servers, application):
-        applications = [application(it) for it in [*MEASURED, "RQ"]]
+        # A failover of Redis can end the worker of Celery.
+        applications = [application(it, is_supervised=True) for it in [*MEASURED, "RQ"]]
         survive_all(servers, applications)
         count_lost(applications)
 
