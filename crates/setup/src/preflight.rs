@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::io;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use coracle_ring::{Backend, Ring, RingConfig};
 use rustix::fs::{Access, access, statfs};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use socket2::{Domain, Socket, Type};
 
 use crate::config::{ByteSize, Config, available_bytes, usable_cpus};
 use crate::data_dir::{chown_advice, is_used};
@@ -214,10 +215,17 @@ fn raise(resource: Resource) {
 pub(crate) fn ports(config: &Config, patience: Duration) -> Result<(), Fatal> {
     let deadline = Instant::now() + patience;
     for (address, what) in config.listen_addresses() {
-        retry_in_use(deadline, || TcpListener::bind(address))
+        retry_in_use(deadline, || probe(address))
             .map_err(|error| explain_bind(&address.to_string(), what, &error))?;
     }
     Ok(())
+}
+
+/// Binds a port. If it listened, it would take the connections of early clients, and reset them.
+fn probe(address: SocketAddr) -> io::Result<Socket> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into()).map(|()| socket)
 }
 
 /// Tries to take a port until `deadline` as long as another process has it.
@@ -259,12 +267,9 @@ mod tests {
     /// SO_REUSEPORT.
     #[test]
     fn a_used_port_is_named() {
-        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)
-            .expect("socket");
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("socket");
         socket.set_reuse_port(true).expect("SO_REUSEPORT");
-        socket
-            .bind(&"127.0.0.1:0".parse::<std::net::SocketAddr>().expect("address").into())
-            .expect("bind");
+        socket.bind(&"127.0.0.1:0".parse::<SocketAddr>().expect("address").into()).expect("bind");
         socket.listen(1).expect("listen");
         let address = socket.local_addr().expect("address").as_socket().expect("IPv4");
         let port = address.port();
@@ -273,6 +278,14 @@ mod tests {
         let error = ports(&config, Duration::ZERO).expect_err("in use");
         assert!(error.what.contains(&address.to_string()), "{error}");
         assert!(error.fix.contains("ss -ltnp"), "{error}");
+    }
+
+    #[test]
+    fn no_client_connects_to_a_port_while_it_is_checked() {
+        let socket = probe(([127, 0, 0, 1], 0).into()).expect("any port");
+        let address = socket.local_addr().expect("address").as_socket().expect("IPv4");
+        let error = std::net::TcpStream::connect(address).expect_err("nothing listens");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     /// A port that becomes free in time is taken; other errors are not waited for.
