@@ -60,7 +60,7 @@ impl Estimate {
             _ if command.is_long() => (estimate.keys, estimate.is_unknown) = (1, true),
             Op::Fetch => {
                 for key in view.keys().take(view.counted_keys()) {
-                    estimate.add_key(here, &view, 0, (SlotId::of_key(key), key));
+                    estimate.add_key(here, &view, 0, (view.slot_of(key), key));
                 }
             }
             Op::Exec | Op::Reads => view.parts().for_each(|part| estimate.add_step(here, &part)),
@@ -87,7 +87,7 @@ impl Estimate {
             }
             Old::Returned | Old::Elements if step.op.is_multi_key() => {
                 for (position, key) in step.keys().enumerate() {
-                    self.add_key(here, step, position, (SlotId::of_key(key), key));
+                    self.add_key(here, step, position, (step.slot_of(key), key));
                 }
             }
             Old::Returned | Old::Elements => {

@@ -1,5 +1,7 @@
 //! Evaluates a poll: how many elements its keys have for blocked commands.
 
+use std::iter::repeat_n;
+
 use crate::command::encoding::CommandView;
 use crate::command::poll::{Condition, Want};
 use crate::execute::collections::sorted_set::SortedSet;
@@ -10,8 +12,10 @@ use crate::{Reply, SlotId};
 /// The reply to a poll; `None` if no key has anything.
 pub(crate) fn evaluate(store: &Store, poll: &CommandView<'_>, now: LogClock) -> Option<Reply> {
     let count = |want| Want::parse(want).map_or(0, |(key, it)| elements(store, key, it, now));
-    let has_any = poll.args().any(|want| count(want) > 0);
-    has_any.then(|| Reply::Array(poll.args().map(count).map(Reply::count).collect()))
+    let (position, first) = poll.args().map(count).enumerate().find(|it| it.1 > 0)?;
+    let counts = repeat_n(0, position).chain([first]);
+    let counts = counts.chain(poll.args().skip(position + 1).map(count));
+    Some(Reply::Array(counts.map(Reply::count).collect()))
 }
 
 fn elements(store: &Store, key: &[u8], condition: Condition<'_>, now: LogClock) -> usize {

@@ -19,6 +19,11 @@ impl Hasher for IdHasher {
     }
 
     #[inline]
+    fn write_u32(&mut self, id: u32) {
+        self.write_u64(id.into());
+    }
+
+    #[inline]
     fn write_u64(&mut self, id: u64) {
         self.0 = (self.0 ^ id).wrapping_mul(0x9E37_79B9_7F4A_7C15);
     }

@@ -41,7 +41,7 @@ impl Core {
     pub fn pause_blocking(&mut self) -> bool {
         self.blocking.is_paused = true;
         let may_take = |it: &Waiter| matches!(it.state, State::Trying(kind) if kind != Try::Probe);
-        self.store_holds() && !self.blocking.waiters.values().any(may_take)
+        self.store_holds() && !self.blocking.waiters.values().any(|it| may_take(it))
     }
 
     /// Ends [`Core::pause_blocking`].
@@ -71,7 +71,7 @@ impl Core {
         blocking.bytes += waiter.bytes;
         blocking.timeouts.extend(waiter.until_ms.map(|until| (until, id)));
         blocking.by_client.insert(client.client, id);
-        blocking.waiters.insert(id, waiter);
+        blocking.waiters.insert(id, Box::new(waiter));
         if self.pipelines.is_leaving(client.client) {
             // It gets one try, like any command that arrives before the end of its connection.
             self.try_waiter(id, Try::Whole);
@@ -131,20 +131,20 @@ impl Core {
             return self.blocking.set_state(id, State::Gated { kind, until });
         }
         self.blocking.set_state(id, State::Trying(kind));
-        self.hold_if_wanted(id, kind, &mut task);
-        let is_large = task.command.size() == Size::Large;
-        if is_large || self.ctx.spans_buckets(&task.command) || task.command.is_tracked() {
+        let spans_buckets = self.ctx.spans_buckets(&task.command);
+        self.hold_if_wanted(id, (kind, spans_buckets), &mut task);
+        if spans_buckets || task.command.size() == Size::Large || task.command.is_tracked() {
             self.coordinate(&task);
         } else {
             self.route(task);
         }
     }
 
-    fn hold_if_wanted(&mut self, id: u64, kind: Try, task: &mut Task) {
+    fn hold_if_wanted(&mut self, id: u64, (kind, spans_buckets): (Try, bool), task: &mut Task) {
         let Waiter { client, ref command, .. } = *self.blocking.waiter(id);
         if command.is_held() && !matches!(kind, Try::Probe | Try::Undo) {
             let caller = command.caller();
-            self.hold_try(&client, caller, &mut task.command);
+            self.hold_try(&client, (caller, spans_buckets), &mut task.command);
         }
     }
 
@@ -163,7 +163,7 @@ impl Core {
         let Some(waiter) = self.blocking.waiters.get_mut(&id) else { return };
         if let (TaskOutcome::Large, State::Trying(kind)) = (&outcome, waiter.state) {
             let mut task = waiter.task(&self.ctx, id, kind);
-            self.hold_if_wanted(id, kind, &mut task);
+            self.hold_if_wanted(id, (kind, self.ctx.spans_buckets(&task.command)), &mut task);
             return self.coordinate(&task);
         }
         let was_blocked = waiter.has_found_nothing;

@@ -9,6 +9,7 @@ use std::mem;
 use coracle_raft::GroupId;
 
 use crate::command::poll::Want;
+use crate::ids::id_map::IdMap;
 use crate::planted::{Bug, planted};
 use crate::{ClusterMap, SlotId};
 
@@ -36,7 +37,7 @@ pub(super) struct Lines {
     /// Lines whose poll has failed or was of no use. They are due in the next tick.
     delayed: Vec<Want>,
     last_poll: u64,
-    polls: BTreeMap<u64, Vec<Want>>,
+    polls: IdMap<u64, Vec<Want>>,
     /// Bytes of the wants in `polls`, which may outlive their waiters.
     polled_bytes: usize,
 }

@@ -16,11 +16,12 @@ mod lifecycle;
 mod lines;
 mod waiter;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::mem;
 
 use self::lines::Lines;
 use self::waiter::{State, Waiter};
+use crate::ids::id_map::IdMap;
 use crate::request::ClientCommand;
 use crate::{ClientId, Token};
 
@@ -28,9 +29,9 @@ use crate::{ClientId, Token};
 #[derive(Debug, Default)]
 pub(super) struct Blocking {
     last_id: u64,
-    waiters: BTreeMap<u64, Waiter>,
+    waiters: IdMap<u64, Box<Waiter>>,
     /// A client has one at most: its later commands wait.
-    by_client: BTreeMap<ClientId, u64>,
+    by_client: IdMap<ClientId, u64>,
     lines: Lines,
     /// See [`crate::Core::pause_blocking`].
     is_paused: bool,

@@ -117,6 +117,7 @@ impl Coordinator {
     }
 
     /// Whether the next drain has something to begin or to hand out.
+    #[inline]
     pub(super) fn has_pending(&self) -> bool {
         self.has_due()
             || !self.shared.jobs.is_empty()

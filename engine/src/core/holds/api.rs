@@ -113,7 +113,7 @@ impl Core {
         if command.blocks() {
             clients.add(client, token, None);
         } else if self.ctx.hold_policy.has_holds {
-            self.tag_pops(command, Caller::Plain);
+            self.tag_pops(command, Caller::Plain, self.ctx.spans_buckets(command));
             self.holds.clients.add(client, token, Some(command));
         }
     }
@@ -139,18 +139,21 @@ impl Core {
     pub(in crate::core) fn hold_try(
         &mut self,
         id: &ClientCommand,
-        caller: Caller,
+        (caller, spans_buckets): (Caller, bool),
         command: &mut Command,
     ) {
-        self.end_try(id, false);
         let noted = if self.ctx.hold_policy.has_holds {
-            self.tag_pops(command, caller);
+            self.tag_pops(command, caller, spans_buckets);
             Some(command.clone())
         } else {
             let Holds { in_hashes, ledger, delivery_limit, .. } = &mut self.holds;
             in_hashes.hold_try(&self.ctx, command, *delivery_limit, ledger)
         };
-        self.holds.clients.replace_try(id, noted);
+        // That of a try that has turned out to be too large for its leader.
+        if let Some(number) = self.holds.clients.replace_try(id, noted) {
+            self.holds.in_hashes.end_try(number);
+            self.holds.ledger.close(number);
+        }
     }
 
     /// Takes the end of a try that gives no reply. If it `may_have_taken` elements into a hold that
@@ -266,10 +269,10 @@ impl Core {
         }
     }
 
-    fn tag_pops(&mut self, command: &mut Command, caller: Caller) {
+    fn tag_pops(&mut self, command: &mut Command, caller: Caller, spans_buckets: bool) {
         let (ctx, ledger) = (&self.ctx, &mut self.holds.ledger);
         // The coordinator of any other command may log nothing in the bucket of the first key.
-        let takes_releases = !command.is_transaction() && !ctx.spans_buckets(command);
+        let takes_releases = !command.is_transaction() && !spans_buckets;
         let is_torn = command.writes_beside_pops();
         command.tag_pops(|pop| {
             let fate = |key: &[u8]| match is_torn {
