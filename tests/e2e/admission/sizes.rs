@@ -19,6 +19,7 @@ fn small_and_large(case: fn(&mut Scene<'_>)) {
     let mut cluster = Cluster::prepare(&options);
     cluster.nodes.iter_mut().for_each(|node| node.start_with(&[("TINY_LIMITS", "1")]));
     cluster.wait_until_ready();
+    cluster.wait_until_balanced();
     for mut admin in cluster.nodes.iter().map(|node| node.client()) {
         wait_until("pauses work", || admin.run("CLIENT UNPAUSE") == Reply::OK);
     }

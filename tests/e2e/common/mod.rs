@@ -422,7 +422,7 @@ impl Cluster {
     /// Waits until leaderships are where they will stay, as far as all nodes know, and they have
     /// the first configuration, which brings the feature level. Not for ever: on a busy machine
     /// leaderships may always move.
-    fn wait_until_balanced(&self) {
+    pub fn wait_until_balanced(&self) {
         let groups = self.options.groups.to_string();
         let settled = |node: &Node| {
             let line = "coracle_groups_with_preferred_leader";
