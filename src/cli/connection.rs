@@ -51,7 +51,7 @@ impl ConnectionFlags {
         let of_redis = of_redis.map(Password::new).map(Secret::Given);
         let password = typed.map(Secret::Given).or(access.password.clone()).or(of_redis);
         let access = Access { password, ..access.clone() };
-        let mut dialer = Dialer::new(&access)?.for_prompt();
+        let mut dialer = Dialer::new(&access)?.for_prompt().for_operator();
         if let Some(folder) = &self.cacertdir {
             let authorities = Authorities::read_folder(folder).map_err(FileError::from)?;
             dialer = dialer.trusting(&authorities, &access)?;

@@ -77,7 +77,7 @@ impl Remote {
 
     /// Reads the files anew, so that a view that runs for long outlives a change of them.
     pub(super) fn dialer(&self) -> Result<Dialer, Fatal> {
-        Ok(Dialer::new(&self.access)?)
+        Ok(Dialer::new(&self.access)?.for_operator())
     }
 
     /// The newest configuration that one node knows. This needs no controller.

@@ -6,7 +6,8 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::path::Path;
 use std::time::Duration;
 
-use coracle_net::resp::encode_request;
+use coracle_engine::Reply;
+use coracle_net::resp::{ReplyReader, encode_request};
 use coracle_tls::{Authorities, Connector, Identity, Session, Stream};
 
 use crate::access::Access;
@@ -26,6 +27,7 @@ pub struct Dialer {
     tls: Option<Connector>,
     sni: Option<String>,
     may_log_in_later: bool,
+    says_hello: bool,
 }
 
 impl Dialer {
@@ -39,7 +41,7 @@ impl Dialer {
             password: access.password.as_ref().map(Secret::read).transpose()?,
             tls: access.wants_tls().then(|| connector(access)).transpose()?,
             sni: access.sni.clone(),
-            may_log_in_later: false,
+            ..Self::default()
         })
     }
 
@@ -48,13 +50,20 @@ impl Dialer {
     pub fn of(login: Option<(Vec<u8>, Vec<u8>)>, tls: Option<(Connector, Option<String>)>) -> Self {
         let ((user, password), (tls, sni)) = (login.unzip(), tls.unzip());
         let password = password.map(Password);
-        Self { user, password, tls, sni: sni.flatten(), may_log_in_later: false }
+        Self { user, password, tls, sni: sni.flatten(), ..Self::default() }
     }
 
     /// The same, but a server that wants a login is no error: the user may still type `AUTH`.
     #[must_use]
     pub fn for_prompt(self) -> Self {
         Self { may_log_in_later: true, ..self }
+    }
+
+    /// The same, but it also connects during `CLIENT PAUSE ALL`, which holds a `PING`. It greets
+    /// with `HELLO`, which proxies may not know.
+    #[must_use]
+    pub fn for_operator(self) -> Self {
+        Self { says_hello: true, ..self }
     }
 
     /// The same, but it accepts only a server with exactly the certificate in this file, whatever
@@ -160,12 +169,16 @@ impl Dialer {
         let login = self.login_request();
         // Even with a login: a server that requires TLS must say so before the password is sent.
         if login.is_empty() || self.tls.is_none() {
-            let refusal = match exchange(stream, &request(&[b"PING"])) {
+            let greeting = match self.says_hello {
+                true => say_hello(stream),
+                false => exchange(stream, &request(&[b"PING"])),
+            };
+            let refusal = match greeting {
                 Err(error) if self.tls.is_none() => return Err(DialError::of_plain_text(&error)),
                 refusal => refusal?,
             };
             let may_log_in = self.may_log_in_later || !login.is_empty();
-            // Other commands may work where `PING` does not.
+            // Other commands may work where the greeting does not.
             let is_harmless = |error: &String| match error.split(' ').next() {
                 Some("NOAUTH") => may_log_in,
                 Some("ERR") => error.starts_with("ERR unknown command"),
@@ -223,6 +236,19 @@ fn request(args: &[&[u8]]) -> Vec<u8> {
     request
 }
 
+/// As [`exchange`], for `HELLO`.
+fn say_hello(stream: &mut Stream) -> io::Result<Option<String>> {
+    match ReplyReader::new(LINE_BYTES_MAX).exchange(stream, &request(&[b"HELLO", b"2"])) {
+        Ok(Reply::Error(text)) => Ok(Some(text)),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(not_redis()),
+        other => other.map(|_| None),
+    }
+}
+
+fn not_redis() -> io::Error {
+    io::Error::other("it does not answer as Redis does")
+}
+
 /// Sends a request whose reply is one line. Returns the text of an error reply.
 fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Option<String>> {
     // If this fails, the server may have said why before it closed the connection.
@@ -234,7 +260,7 @@ fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Option<String>> {
         stream.read_exact(&mut byte)?;
         line.push(byte[0]);
         if !b"+-".contains(&line[0]) || line.len() > LINE_BYTES_MAX {
-            return Err(io::Error::other("it does not answer as Redis does"));
+            return Err(not_redis());
         }
     }
     match line.strip_prefix(b"-") {
