@@ -4,7 +4,7 @@
 use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::thread::sleep;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coracle_engine::FeatureLevel;
 use tempfile::NamedTempFile;
@@ -144,6 +144,31 @@ fn a_node_that_was_cut_off_goes_by_all_changes() {
 }
 
 #[test]
+fn writes_that_a_cut_off_node_had_begun_do_not_finish_during_a_pause() {
+    let (mut cluster, _secret) = prepare(Options::default());
+    let is_broken = relay_links(&mut cluster, &[0, 1], &[LAST]);
+    start(&mut cluster);
+    let (operator, node) = (&mut cluster.nodes[0].client(), &cluster.nodes[LAST]);
+    let lines = (0..12).flat_map(|n| [format!("SET k{n} 1"), format!("MSET a{n} 1 b{n} 1")]);
+    let mut writers: Vec<_> = lines.map(|line| (client_after(node, &["PING"]), line)).collect();
+    is_broken.store(true, Ordering::SeqCst);
+    writers.iter_mut().for_each(|(client, line)| send(client, line));
+    change(operator, "CLIENT PAUSE 600000 WRITE");
+    is_broken.store(false, Ordering::SeqCst);
+    expect(&mut node.client(), &["EXISTS", "k0"], "0");
+    // On a slow machine some arrive after the end of the lease, and wait for the end of the pause.
+    let end = Instant::now() + Duration::from_secs(5);
+    for (client, line) in &mut writers {
+        let left = end.saturating_duration_since(Instant::now());
+        client.reply_within(left + Duration::from_millis(1));
+        assert!(client.reply().ok().is_none_or(|it| is_outage(&words(&it))), "{line}");
+    }
+    expect(operator, &["DBSIZE"], "0");
+    change(operator, "CLIENT UNPAUSE");
+    expect(&mut node.client(), &["MSET", "a0", "2", "b0", "2"], "OK");
+}
+
+#[test]
 fn five_nodes_go_by_all_changes_after_long_hangs() {
     let (mut cluster, _secret) = prepare(Options { nodes: 5, groups: 10, ..Options::default() });
     start(&mut cluster);
@@ -194,7 +219,10 @@ fn a_pause_holds_on_a_restarted_node_and_shows_in_the_status() {
     assert!(succeed(&mut status).contains("paused: writes wait for"));
     change(operator, "CLIENT PAUSE 1 ALL");
     assert_eq!(reader.info::<String>("paused_actions"), "all");
-    change(operator, "CLIENT UNPAUSE");
+    assert!(succeed(&mut status).contains("paused: all commands wait for"));
+    let mut cli = Command::new(CORACLE);
+    cli.env_clear().env("CORACLE_ENDPOINTS", cluster.nodes[1].endpoint());
+    assert_eq!(succeed(cli.args(["cli", "CLIENT", "UNPAUSE"])).trim(), "ok");
     assert_eq!(words(&writer.reply().expect("a reply")), "0");
     assert_eq!(reader.info::<String>("paused_actions"), "none");
     assert!(!succeed(&mut status).contains("paused"));

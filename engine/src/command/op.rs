@@ -200,6 +200,17 @@ impl<'a> CommandView<'a> {
         })
     }
 
+    /// Whether its entry would change a key because a client has asked for that.
+    #[cold]
+    pub(crate) fn writes_for_client(&self) -> bool {
+        let is_meant = |op: Op| {
+            op.access() == Access::Write
+                && (op.is_part() || op.is_keyspace_wide())
+                && !matches!(op, Op::Note | Op::Return | Op::ExpireFields)
+        };
+        self.slot != SlotId::CONTROLLER && self.steps().any(|step| is_meant(step.op))
+    }
+
     /// Whether this step of two-phase commit takes locks and does nothing under them.
     pub(crate) fn only_locks(&self) -> bool {
         self.parts().all(|part| part.op == Op::Exists)

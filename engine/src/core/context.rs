@@ -76,6 +76,8 @@ pub(super) struct Context {
     pub(super) has_stalled: bool,
     /// See [`crate::Core::set_notifications`].
     pub(super) has_notifications: bool,
+    /// See [`crate::Core::set_frozen`].
+    pub(super) is_frozen: bool,
     pub(super) hold_policy: Policy,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.

@@ -198,6 +198,7 @@ impl Core {
             room: DiskRoom::AMPLE,
             short_of_space_at: None,
             is_disk_nearly_full: false,
+            is_frozen: false,
             fallen_behind: Default::default(),
             consent: Default::default(),
             has_stalled: false,

@@ -4,6 +4,7 @@ use coracle_raft::{GroupId, NodeId, ProposeError};
 
 use crate::command::additions::Adds;
 use crate::command::encoding::Op;
+use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::leaders::time;
 use crate::core::memory_reports::MemoryLevel;
@@ -26,15 +27,28 @@ pub(super) enum Obstacle {
     /// It keeps the rest for those that empty their queues.
     Reserve(NodeId),
     Overload,
+    /// See [`Core::set_frozen`].
+    Frozen,
     Disk {
         adds_memory: bool,
     },
+}
+
+impl Core {
+    /// Has the leaders here refuse the writes of all clients, wherever those are connected. Keys
+    /// still expire, and transactions that have all their locks still end.
+    pub const fn set_frozen(&mut self, is_frozen: bool) {
+        self.ctx.is_frozen = is_frozen;
+    }
 }
 
 /// Checks a write for a group that this core leads. It counts and refuses nothing, but has the due
 /// fields of its keys removed.
 #[inline(always)]
 pub(super) fn check(ctx: &mut Context, id: GroupId, task: &Task) -> Result<Survey, Obstacle> {
+    if ctx.is_frozen && task.command.view().writes_for_client() {
+        return Err(Obstacle::Frozen);
+    }
     match ctx.groups[id].admit(task, &ctx.clocks) {
         Admission::Free => {}
         Admission::Waits => return Err(Obstacle::Waits),

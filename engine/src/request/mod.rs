@@ -5,8 +5,9 @@ pub(crate) mod room;
 mod wire;
 
 pub(crate) use self::outcome::{
-    TaskOutcome, contended, cross_slot, disk_full, limit, not_configured, not_served, not_upgraded,
-    out_of_memory, overloaded, queue_too_long, read_lost, refused, skipped, stopped, unreadable,
+    TaskOutcome, contended, cross_slot, disk_full, frozen, limit, not_configured, not_served,
+    not_upgraded, out_of_memory, overloaded, queue_too_long, read_lost, refused, skipped, stopped,
+    unreadable,
 };
 
 use coracle_raft::{BatchSeq, GroupId, LogIndex, Term};

@@ -173,6 +173,12 @@ pub(crate) fn not_configured() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Transient, NOT_CONFIGURED)
 }
 
+/// A write has reached its leader after `CLIENT PAUSE` had stopped waiting for it.
+pub(crate) fn frozen() -> TaskOutcome {
+    let text = "TRYAGAIN clients were paused meanwhile, the command was not executed";
+    TaskOutcome::failed(ErrorKind::Unavailable, text)
+}
+
 /// A command of a batch was not executed, but later ones were.
 pub(crate) fn skipped() -> TaskOutcome {
     TaskOutcome::failed(ErrorKind::Transient, OUT_OF_ORDER)

@@ -127,6 +127,7 @@ mod tests {
             not_upgraded(),
             not_served(),
             contended(),
+            frozen(),
             TaskOutcome::given_up(),
             cross_slot(),
             unreadable("bad checksum"),

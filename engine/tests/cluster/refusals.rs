@@ -66,6 +66,29 @@ fn no_deletion_passes_a_write_that_a_full_disk_refuses() {
     }
 }
 
+#[test]
+fn frozen_leaders_refuse_the_writes_of_all_nodes_and_serve_reads() {
+    let mut cluster = cluster_of(3, 1);
+    cluster.add_spare(1);
+    let freeze = |cluster: &mut Cluster, is_on| {
+        (1..=3).for_each(|node| cluster.core_mut(addr(node, 0)).set_frozen(is_on));
+    };
+    call(&mut cluster, 1, "MSET a 1 b 1 c 1 d 1");
+    call(&mut cluster, 1, "RPUSH l 1");
+    freeze(&mut cluster, true);
+    for node in 1..=4 {
+        for line in ["SET a 2", "MSET a 2 b 2 c 2", "RENAME d e", "LPOP l", "DEL a", "FLUSHALL"] {
+            let got = call(&mut cluster, node, line);
+            assert!(got.starts_with("-TRYAGAIN"), "{line} through node {node}: {got}");
+        }
+        assert_eq!(call(&mut cluster, node, "MGET a b c d"), "[$1 $1 $1 $1]");
+        assert_eq!(call(&mut cluster, node, "SUNION a b")[..10], *"-WRONGTYPE");
+        assert_eq!(call(&mut cluster, node, "DBSIZE"), ":5");
+    }
+    freeze(&mut cluster, false);
+    assert_eq!(call(&mut cluster, 4, "DEL a b c d l"), ":5");
+}
+
 /// Only applying the write shows that its session refuses it. Those behind it share its lane, its
 /// forwarded batch or its queue.
 #[test]

@@ -33,8 +33,11 @@ impl EventLoop {
         if is_current != (self.lease.freshness == Freshness::Current) {
             self.turn_freshness(is_current);
         }
+        self.core.set_frozen(self.shared.copies.pause.is_frozen());
         self.feeds.set_classes(self.shared.settings.notify_keyspace_events(), &mut self.core);
-        self.with_clients(reading.wall(), Clients::follow_users);
+        if self.clients.has_older_users(&self.shared) {
+            self.with_clients(reading.wall(), Clients::follow_users);
+        }
     }
 
     /// The same for input that is taken later in a turn: the process may have stood meanwhile.

@@ -11,9 +11,9 @@ use crate::group::Group;
 use crate::request::{Origin, Task, TaskOutcome, contended, overloaded};
 
 impl Core {
-    /// Refuses a write for want of memory or disk space. A retry in a session needs neither: it
-    /// gets the saved reply, also if that is still to come.
-    pub(super) fn refuse_for_room(
+    /// Refuses a write for want of memory or disk space, or in a pause. A retry in a session writes
+    /// nothing: it gets the saved reply, also if that is still to come.
+    pub(super) fn refuse_new_write(
         &mut self,
         id: GroupId,
         task: Task,

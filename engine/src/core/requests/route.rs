@@ -16,8 +16,8 @@ use crate::core::space::disk_space;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
 use crate::request::{
-    Origin, Task, TaskOutcome, cross_slot, disk_full, not_served, out_of_memory, overloaded,
-    queue_too_long, refused,
+    Origin, Task, TaskOutcome, cross_slot, disk_full, frozen, not_served, out_of_memory,
+    overloaded, queue_too_long, refused,
 };
 use crate::{CoreAddr, Database, DiskSpace, Outcome, ReadMode, Reply, SlotId, Via};
 
@@ -213,7 +213,7 @@ impl Core {
         let Some(first) = view.first_key() else {
             return Some(Reply::error("ERR the command has no key").into());
         };
-        let is_ours = matches!(task.origin, Origin::Client(_));
+        let is_ours = matches!(task.origin, Origin::Client(_) | Origin::Waiter(_));
         if (!is_ours && view.slot.of_keys() != SlotId::of_key(first)) || is_too_long(first) {
             return Some(Reply::error("ERR malformed command").into());
         }
@@ -303,6 +303,7 @@ impl Core {
                 let limit = ctx.config.inflight_bytes_max;
                 return self.answer_now(&task, overloaded("bytes of writes in flight", limit));
             }
+            Obstacle::Frozen => return self.refuse_new_write(id, task, frozen()),
             Obstacle::Memory(node) => (&mut ctx.counters.refused_memory, out_of_memory(node)),
             Obstacle::Reserve(node) => (&mut ctx.counters.refused_memory, queue_too_long(node)),
             // It waits for the follower that takes over, as long as it may wait for a leader.
@@ -314,7 +315,7 @@ impl Core {
             }
         };
         *counter += 1;
-        self.refuse_for_room(id, task, refusal)
+        self.refuse_new_write(id, task, refusal)
     }
 
     fn read(&mut self, id: GroupId, task: Task) -> Routed {

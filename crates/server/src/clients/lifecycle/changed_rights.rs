@@ -8,16 +8,20 @@ use crate::call::Call;
 use crate::clients::connection::Connection;
 use crate::clients::subscriptions::{Space, Subscriptions};
 use crate::clients::{Clients, Context};
+use crate::shared::Shared;
 
 impl Clients {
+    /// Whether [`Self::follow_users`] has something to do.
+    #[inline]
+    pub(crate) fn has_older_users(&self, shared: &Shared) -> bool {
+        self.users_generation != shared.users.generation()
+    }
+
     /// Gives all connections the rights that their users have now, if those have changed. Closes
     /// those whose user is deleted, or that are blocked on or subscribed to what it has lost. A
     /// command that has not begun passes admission again.
     pub(crate) fn follow_users(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
-        let generation = context.shared.users.generation();
-        if std::mem::replace(&mut self.users_generation, generation) == generation {
-            return;
-        }
+        self.users_generation = context.shared.users.generation();
         let users = context.shared.users.current();
         for index in 0..self.table.slot_count() {
             let Some(connection) = self.table.get_mut(index) else { continue };

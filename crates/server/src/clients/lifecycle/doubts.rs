@@ -11,7 +11,9 @@ impl Clients {
     pub(in crate::clients) fn tick_doubts(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         let is_sure = is_sure(context);
         if std::mem::replace(&mut self.has_doubts, !is_sure) && is_sure {
-            self.follow_users(ring, context);
+            if self.has_older_users(context.shared) {
+                self.follow_users(ring, context);
+            }
             for index in 0..self.table.slot_count() {
                 if let Some(Connection { state, .. }) = self.table.get_mut(index) {
                     (state.is_provisional, state.has_withheld_reply) = (false, false);

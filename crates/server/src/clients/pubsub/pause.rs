@@ -1,8 +1,9 @@
 //! `CLIENT PAUSE` and `CLIENT UNPAUSE` for the whole cluster.
 //!
 //! A command changes its node's copy, and broadcasts it until no core has an earlier write in
-//! flight. Then it waits like any change until it holds. Nodes that were away get the pause with
-//! their lease (`copies`).
+//! flight. A silent node may still have some, so it then freezes the leaders, and broadcasts that.
+//! At last it waits like any change until it holds. Nodes that were away get the pause with their
+//! lease (`copies`).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,14 +33,25 @@ fn writes_in_flight(connection: &Connection) -> impl Iterator<Item = Token> {
     })
 }
 
+fn has_leases(context: &Context<'_>) -> bool {
+    context.core.config().map.level() >= FeatureLevel::V8
+}
+
 /// Takes the answers to a command's broadcast. Returns its reply if that is due now.
 pub(super) fn answered(
     pausing: Pausing,
     answers: &[Vec<u8>],
     context: &mut Context<'_>,
 ) -> Option<(Token, Reply)> {
-    let Pausing { token, version, deadline } = pausing;
+    let Pausing { token, version, deadline, has_frozen } = pausing;
     if answers.is_empty() {
+        if !has_frozen
+            && has_leases(context)
+            && let Some(version) = context.shared.copies.pause.freeze()
+        {
+            context.pubsub.pause.due.push(Pausing { version, has_frozen: true, ..pausing });
+            return None;
+        }
         if context.shared.copies.holds(Subject::Pause, version) {
             return Some((token, Reply::OK));
         }
@@ -64,7 +76,10 @@ impl PubSub {
         copies: &Copies,
     ) {
         let version = copies.pause.change(change, now);
-        self.pause.due.push(Pausing { token, version, deadline: Instant::now() + DRAIN_MAX });
+        // An `UNPAUSE` must not freeze a pause that begins meanwhile.
+        let has_frozen = matches!(change, PauseChange::End);
+        let deadline = Instant::now() + DRAIN_MAX;
+        self.pause.due.push(Pausing { token, version, deadline, has_frozen });
         self.broadcast_pause(copies);
     }
 
@@ -97,11 +112,11 @@ impl Clients {
 
     /// Takes the state of a node. The answer is empty unless earlier writes are in flight here.
     pub(super) fn answer_pause(&self, args: &[&[u8]], context: &mut Context<'_>) -> Vec<u8> {
-        let (pause, draining) = (&context.shared.copies.pause, &mut context.pubsub.pause);
         // The item may have waited for as long as the node has stood, and its pause would begin
         // anew. The next lease brings the time that is left.
-        let has_leases = context.core.config().map.level() >= FeatureLevel::V8;
-        if context.freshness == Freshness::Current || !has_leases {
+        let is_recent = context.freshness == Freshness::Current || !has_leases(context);
+        let (pause, draining) = (&context.shared.copies.pause, &mut context.pubsub.pause);
+        if is_recent {
             pause.merge(args.first().copied().unwrap_or_default());
             draining.has_news = true;
             if pause.mode().is_none() {

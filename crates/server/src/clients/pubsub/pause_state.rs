@@ -22,4 +22,6 @@ pub(super) struct Pausing {
     pub(super) token: Token,
     pub(super) version: u64,
     pub(super) deadline: Instant,
+    /// Its version is that of the frozen pause.
+    pub(super) has_frozen: bool,
 }
