@@ -178,6 +178,7 @@ LOADS: dict[str, tuple[Load, list[int]]] = {
     "script": (commands(add_job), [0, 100]),
     "lone-script": (commands(add_job, clients=1), [0, 100]),
     "function": (function, [0, 100]),
+    "push-pop": (commands(lambda: [("LPUSH", "queue:a", VALUE), ("RPOP", "queue:a")]), [0]),
     "wake": (wake, [0, 100]),
     "bullmq": (partial(library, "BullMQ"), [0, 100]),
     "sidekiq": (partial(library, "Sidekiq"), [0, 100]),
