@@ -17,9 +17,9 @@ impl Clients {
         self.users_generation != shared.users.generation()
     }
 
-    /// Gives all connections the rights that their users have now, if those have changed. Closes
-    /// those whose user is deleted, or that are blocked on or subscribed to what it has lost. A
-    /// command that has not begun passes admission again.
+    /// Gives all connections the rights that their users have now. Closes those whose user is
+    /// deleted, or that are blocked on or subscribed to what it has lost. A command that has not
+    /// begun passes admission again.
     pub(crate) fn follow_users(&mut self, ring: &mut Ring, context: &mut Context<'_>) {
         self.users_generation = context.shared.users.generation();
         let users = context.shared.users.current();
