@@ -8,6 +8,13 @@ from .options import fail
 from .scripts import Words
 
 
+def encode(commands: Sequence[Words]) -> bytes:
+    lines = []
+    for command in commands:
+        lines += [f"*{len(command)}", *(f"${len(str(it))}\r\n{it}" for it in command)]
+    return "\r\n".join([*lines, ""]).encode("ascii")
+
+
 class Connection:
     def __init__(self, server: Server, database: int) -> None:
         self.link = socket.create_connection((HOST, server.port), 120)
@@ -16,10 +23,7 @@ class Connection:
         self.call([("SELECT", database)])
 
     def send(self, commands: Sequence[Words]) -> None:
-        lines = []
-        for command in commands:
-            lines += [f"*{len(command)}", *(f"${len(str(it))}\r\n{it}" for it in command)]
-        self.link.sendall("\r\n".join([*lines, ""]).encode("ascii"))
+        self.link.sendall(encode(commands))
         self.unanswered += len(commands)
 
     def receive(self) -> None:

@@ -1,7 +1,7 @@
-"""Job queues and their commands in databases 100 and 0: one node and three, against one Redis.
+"""Job queues and their commands on one node and three, against one Redis.
 
 Redis has `appendfsync always`, and Coracle its default settings. A library has one producer and one
-worker, with two processes for Celery. A job counts when the producer has its result. About 40
+worker, with two processes for Celery. A job counts when the producer has its result. About 25
 minutes. `cargo xtask test environment` installs Celery and BullMQ.
 """
 
@@ -29,7 +29,7 @@ LOADS: dict[str, tuple[str, int, str, tuple[str, ...]]] = {
 }
 PARTS = [*LOADS, "celery", "sidekiq", "bullmq"]
 OLD = Option("old", "", "another build of coracle to measure beside it, or its folder")
-DATABASES = Option("databases", "100,0", "the databases to measure")
+DATABASES = Option("databases", "0", "the databases to measure, of 0 and 100")
 ROUNDS = options.rounds(10)
 SECONDS = Option("seconds-each", 4.0, "length of a turn", quick=0.1, least=0.1)
 PYTHON = Option("python", "", "a Python with Celery; by default that of the client tests")
@@ -104,16 +104,17 @@ def compare_library(part: str, places: dict[str, Place], rounds: int) -> None:
 
 
 def start(stack: ExitStack) -> dict[str, Place]:
-    """The first node leads shard 0, and so database 100."""
+    """The first node leads. A leader follows its clients, so only a pinned one has a follower."""
     redis = stack.enter_context(launcher.redis())
     places = {f"Redis {redis.first.info()['redis_version']}": Place(redis)}
     for count, name in [(1, "one node"), (3, "three nodes")]:
         cluster = stack.enter_context(launcher.coracle(count))
         cluster.until_colocated()
         places[f"{name}, database 100"] = Place(cluster, 100)
-        if count > 1:
-            places[f"{name}, database 100, a follower"] = Place(cluster, 100, node=1)
         places[f"{name}, database 0"] = Place(cluster)
+        if count > 1:
+            pinned = stack.enter_context(launcher.coracle(count, ["raft.leaders = [1]"]))
+            places[f"{name}, database 0, a follower"] = Place(pinned, node=1)
         if OLD.value:
             program = programs.coracle_in(OLD.value)
             old = stack.enter_context(launcher.coracle(count, program=program))

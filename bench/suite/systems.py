@@ -1,9 +1,9 @@
 """The same durable writes of 4 KiB on etcd, NATS JetStream, ZooKeeper and Coracle.
 
-Each has three members and one leader, syncs before it replies, and is asked at its leader. Every
-turn has a new cluster. In an open loop, latency counts from the time a write was due. If a write
-fails, so does the benchmark, at its end. Results are also kept in `compare` in the target
-directory.
+Each has three members and one leader, syncs before it replies, and is asked at its leader.
+Coracle has its default settings, and is asked on the plain port. Every turn has a new cluster. In
+an open loop, latency counts from the time a write was due. If a write fails, so does the
+benchmark, at its end. Results are also kept in `compare` in the target directory.
 
 It uses etcd, etcdctl, nats-server and java from the path. Missing servers are fetched from Debian
 into the target directory, without being installed.
@@ -43,9 +43,9 @@ FIGURES = "rate p50_ms p99_ms p99_9_ms max_ms cpu_us"
 
 
 def start_coracle(cluster: Cluster) -> str:
-    launcher.add_nodes(cluster, 3, launcher.layout(1, "1"))
+    launcher.add_nodes(cluster, 3)
     cluster.until_led()
-    return cluster.core_endpoints[0]
+    return cluster.first.endpoint
 
 
 def turn(compare: str, system: str, start: Start, load: Load, files: Iterator[Path]) -> Sample:
@@ -55,7 +55,7 @@ def turn(compare: str, system: str, start: Start, load: Load, files: Iterator[Pa
         leader, file = start(cluster), cluster.folder / "load.json"
         began, before = time.monotonic(), cluster.cpu_seconds()
         if system == "coracle" and CLIENT.value == "loadgen":
-            load.but(seconds=SECONDS.value, warmup=WARMUP.value, keys=KEYS).run(cluster)
+            load.but(seconds=SECONDS.value, warmup=WARMUP.value, keys=KEYS, plain=(0,)).run(cluster)
         else:
             shape = [load.connections, load.pipeline, SECONDS.value, WARMUP.value]
             output([compare, system, leader, *shape, VALUE_BYTES, KEYS, load.rate, file])

@@ -749,6 +749,37 @@ coracle_raft::planted_bugs! {
     WriteFollowsSession "write-follows-session"
         "A write begins before it is known whether a session refuses the one before it \
          (docs/internals/pipelines.md).";
+    // The split.
+    WholeCoreCreatesChild "whole-core-creates-child"
+        "A message creates a replica that the split then makes again (CockroachDB #7600; TiKV \
+         #8084).";
+    RepeatedSplitForgets "repeated-split-forgets"
+        "A split that is repeated after a crash drops the votes and entries of the new groups \
+         (docs/internals/split.md).";
+    RefilledReplicaSplits "refilled-replica-splits"
+        "A replica that was filled after the split makes new ones that vote, although its lost \
+         disk has had them (docs/internals/split.md).";
+    SplitKeepsReads "split-keeps-reads"
+        "A leader serves the reads that have waited for the split, without their buckets (TiKV \
+         #1682).";
+    WriteFollowsSplit "write-follows-split"
+        "A whole group appends writes behind its split (docs/internals/split.md).";
+    SplitKeepsLocks "split-keeps-locks"
+        "A group splits while a transaction is prepared in it (docs/internals/split.md).";
+    WholeReplicaTakesShard "whole-replica-takes-shard"
+        "A whole replica takes the snapshot of one shard for that of all its buckets (TiKV #529).";
+    WholeGroupMovesOn "whole-group-moves-on"
+        "A whole group follows a placement that is meant for its first shard (TiKV #17602).";
+    GroupingUnchecked "grouping-unchecked"
+        "A group takes a request from a core that means other buckets by it \
+         (docs/internals/split.md).";
+    SplitLogReleased "split-log-released"
+        "A whole group's log goes before checkpoints hold the new groups \
+         (docs/internals/split.md).";
+    // Lanes of groups.
+    BatchResolvedInOneBucket "batch-resolved-in-one-bucket"
+        "Of a forwarded batch in doubt, only the first bucket is asked for its receipts \
+         (docs/internals/forwarding.md).";
     // Full nodes.
     FullDisksBecomeMajority "full-disks-become-majority"
         "Groups that each have one full disk fill both, which are the majority of a third \

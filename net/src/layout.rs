@@ -20,8 +20,10 @@ pub struct Layout {
     pub cores: u32,
     /// Number of buckets (not of shards).
     pub shards: u32,
-    /// Number of shards, each of which is one Raft group.
+    /// Number of shards.
     pub groups: u32,
+    /// The shards of each core were one Raft group.
+    pub is_whole: bool,
     /// Number of replicas per group.
     pub replicas: u32,
     /// The founders that held shards, in ascending order. If roles were given, node 0 and the
@@ -66,7 +68,8 @@ impl Layout {
         Self {
             cores: map.core_count().into(),
             shards: map.bucket_count().into(),
-            groups: map.group_count(),
+            groups: map.shard_count(),
+            is_whole: map.was_founded_whole(),
             replicas: founders.of_shard(0).len() as u32,
             nodes: ids.into_iter().map(NodeId::new).map(node).collect(),
         }
@@ -80,11 +83,12 @@ impl Layout {
             numbers.join(", ").replace(&format!(", {SEPARATOR}, "), " with the controller on ")
         };
         let values = |layout: &Self| {
+            let unset = if layout.is_whole { " by default, in one group per core" } else { "" };
             [
                 ("[[nodes]]", numbers(&layout.nodes)),
                 ("cores", layout.cores.to_string()),
                 ("bucket_count", layout.shards.to_string()),
-                ("shard_count", layout.groups.to_string()),
+                ("shard_count", format!("{}{unset}", layout.groups)),
                 // No setting, but a constant that another version may have changed.
                 ("replicas", layout.replicas.to_string()),
             ]

@@ -56,6 +56,11 @@ impl Log {
         log
     }
 
+    pub(crate) fn limit_cache(&mut self, config: &Config) {
+        self.cache_bytes_max = config.cache_bytes_max;
+        self.recent_bytes_max = config.recent_bytes_max.min(config.cache_bytes_max);
+    }
+
     pub(crate) const fn base(&self) -> LogPosition {
         self.base
     }

@@ -368,6 +368,11 @@ impl Raft {
         self.after_apply();
     }
 
+    /// Takes the limits on entries in memory from another configuration.
+    pub fn limit_cache(&mut self, config: &Config) {
+        self.log.limit_cache(config);
+    }
+
     /// Compacts the log up to `index`, which must be applied and durable in the state machine.
     pub fn compact(&mut self, index: LogIndex) {
         self.log.compact(index);

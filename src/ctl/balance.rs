@@ -64,7 +64,8 @@ pub(super) fn run(remote: &mut Remote, args: BalanceArgs, json: bool) -> Result<
         }
         By::Bytes => {
             let cluster = steady(remote)?;
-            let bytes = |shard| cluster.leader(shard).map_or(0, |it| it.report.data_bytes);
+            let led = |shard| cluster.leader(shard).filter(|_| cluster.shards().contains(&shard));
+            let bytes = |shard| led(shard).map_or(0, |it| it.report.data_bytes);
             let each = (0..cluster.controller()).map(bytes);
             let costs = each.map(|bytes| ShardCost { leader: bytes, follower: bytes }).collect();
             (cluster, costs, Balance::Bytes)
@@ -103,7 +104,7 @@ fn steady(remote: &mut Remote) -> Result<ClusterReport, Fatal> {
     let mut nodes = cluster.configuration.nodes.iter();
     let down = nodes.find(|&(&id, node)| node.state == NodeState::Active && !cluster.is_up(id));
     let is_unsteady = |&shard: &u32| cluster.leader(shard).is_none_or(|it| it.report.is_moving);
-    let cause = match (down, (0..cluster.controller()).find(is_unsteady)) {
+    let cause = match (down, cluster.shards().find(is_unsteady)) {
         (Some((id, _)), _) => format!("node {id} is down"),
         (None, Some(shard)) => format!("shard {shard} moves, or has no leader"),
         (None, None) => return Ok(cluster),

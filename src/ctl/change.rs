@@ -84,6 +84,7 @@ pub(super) fn store_after(
             "config": base + u64::from(is_stored),
             "stored": is_stored,
             "shards": next.shards,
+            "grouping": next.grouping,
             "sets": next.sets,
             "controllers": next.controllers,
             "replicas": Replicas::of(&next).replicas,
@@ -178,7 +179,10 @@ pub(super) fn refusal(error: &ChangeError, before: &Configuration) -> Fatal {
             "first use `node add` or `join`, or use `node replace`",
         ),
         ChangeError::NotInUse(_) => ("", "use `node remove` for it"),
-        ChangeError::NamedTwice(_) | ChangeError::BadSet | ChangeError::ShortTimeout(_) => ("", ""),
+        ChangeError::NamedTwice(_)
+        | ChangeError::BadSet
+        | ChangeError::ShortTimeout(_)
+        | ChangeError::AlreadySplit => ("", ""),
         _ => ("", "`query` shows the shards, pins, and the state and role of each node"),
     };
     Fatal::failed(error.to_string(), cause, fix)

@@ -35,6 +35,8 @@ pub(super) enum ChangeCommand {
         #[command(flatten)]
         flags: ChangeFlags,
     },
+    /// Give each shard its own Raft group; changes that need that do it by themselves
+    Split(ChangeFlags),
     /// Add, drain, replace or remove nodes
     #[command(subcommand)]
     Node(NodeCommand),
@@ -128,6 +130,7 @@ impl ChangeCommand {
             }
             Self::Leave(sets) => (Change::Leave(sets.numbers), sets.flags),
             Self::Move { shard, set, flags } => (Change::Move { shard, set }, flags),
+            Self::Split(flags) => (Change::Split, flags),
             Self::Unpin { shard, flags } => (Change::Unpin(shard), flags),
             Self::Node(NodeCommand::Add(nodes)) => (Change::Add(nodes.numbers), nodes.flags),
             Self::Node(NodeCommand::Drain(nodes)) => (Change::Drain(nodes.numbers), nodes.flags),

@@ -2,9 +2,10 @@
 //! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use coracle_control::{
-    Configuration, CoreLoad, CoreReport, Obstacle, Resources, ShardReport, VoterReport,
+    Configuration, CoreLoad, CoreReport, Grouping, Obstacle, Resources, ShardReport, VoterReport,
 };
 use coracle_dial::Info;
 use serde::{Deserialize, Serialize};
@@ -67,6 +68,10 @@ pub(super) struct Condition {
     /// The shards that it finds stuck.
     #[serde(skip)]
     pub(super) stuck_shards: BTreeSet<u32>,
+    /// The commands that it has sampled while its groups are whole, and those of them that have
+    /// keys in several shards.
+    #[serde(skip)]
+    pub(super) sampled: [u64; 2],
     /// By core.
     #[serde(skip)]
     pub(super) loads: BTreeMap<u16, CoreLoad>,
@@ -106,6 +111,8 @@ impl Condition {
                 "coracle_last_backup_time_ms" => {
                     self.last_backup_ms = value.parse().ok().filter(|&unix_ms| unix_ms > 0);
                 }
+                "coracle_sampled_commands" => self.sampled[0] = value.parse().unwrap_or(0),
+                "coracle_sampled_cross_shard" => self.sampled[1] = value.parse().unwrap_or(0),
                 "coracle_stuck_shards" => {
                     self.stuck_shards = value.split(' ').filter_map(|it| it.parse().ok()).collect();
                 }
@@ -191,8 +198,28 @@ impl ClusterReport {
         self.configuration.shards.len() as u32
     }
 
+    /// The shards that are Raft groups. Before the split, each stands for all shards of its core.
+    pub(super) fn shards(&self) -> Range<u32> {
+        0..self.configuration.group_count()
+    }
+
+    /// The same, and the controller.
+    pub(super) fn groups(&self) -> impl Iterator<Item = u32> + use<> {
+        self.shards().chain([self.controller()])
+    }
+
+    fn group_of(&self, shard: u32) -> u32 {
+        if shard < self.controller() { self.configuration.group_of(shard) } else { shard }
+    }
+
+    /// The part of a figure of its group that a shard has, if keys are spread evenly.
+    pub(super) fn share_of(&self, shard: u32, figure: fn(&ShardReport) -> u64) -> u64 {
+        let whole = self.leader(shard).map_or(0, |leader| figure(&leader.report));
+        whole / u64::from(self.controller().div_ceil(self.shards().end.max(1)).max(1))
+    }
+
     pub(super) fn leader(&self, shard: u32) -> Option<&Leader> {
-        self.leaders.get(&shard)
+        self.leaders.get(&self.group_of(shard))
     }
 
     /// The reports of a node; none if it is down.
@@ -257,7 +284,7 @@ impl ClusterReport {
     }
 
     pub(super) fn holds(&self, id: u32, shard: u32) -> bool {
-        self.cores(id).iter().any(|core| core.replicas.contains(&shard))
+        self.cores(id).iter().any(|core| core.replicas.contains(&self.group_of(shard)))
     }
 
     pub(super) fn is_filling(&self, id: u32, shard: u32) -> bool {
@@ -290,6 +317,9 @@ impl ClusterReport {
     }
 
     fn progress(&self, shard: u32, target: &[u32]) -> (State, Option<&'static str>) {
+        if self.configuration.grouping == Grouping::Splitting && shard != self.controller() {
+            return (State::Serving, Some("splitting"));
+        }
         let has_old = self.answers.keys().any(|&id| !target.contains(&id) && self.holds(id, shard));
         let Some(Leader { report, configuration, .. }) = self.leader(shard) else {
             let lacks = |&id: &u32| {

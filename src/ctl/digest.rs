@@ -123,7 +123,7 @@ fn nodes(
         (listed, _) => listed?,
     };
     if let Some(configuration) = &configuration {
-        for shard in 0..configuration.shards.len() as u32 {
+        for shard in 0..configuration.group_count() {
             let replicas = configuration.replicas(shard).iter().map(|&id| id.into()).collect();
             groups.insert(shard.into(), Group { replicas, ..Group::default() });
         }

@@ -33,7 +33,7 @@ impl Health {
             None => known.members(shard),
         };
         let has_majority = |shard| cluster.has_majority(voters(shard));
-        let (shards, controller) = (0..cluster.controller(), cluster.controller());
+        let (shards, controller) = (cluster.shards(), cluster.controller());
         let mut leads = BTreeMap::new();
         for leader in shards.clone().filter_map(|shard| cluster.leader(shard)) {
             *leads.entry(leader.node).or_default() += 1;

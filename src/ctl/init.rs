@@ -302,7 +302,7 @@ fn look(mut client: Client) -> Result<Seen, Fatal> {
 /// Whether the nodes that another run has added are still getting their replicas.
 fn is_growing(remote: &mut Remote, configuration: &Configuration) -> Result<bool, Fatal> {
     let cluster = remote.poll_nodes(configuration)?;
-    let groups: Vec<_> = (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
+    let groups: Vec<_> = cluster.groups().map(|shard| cluster.shard(shard)).collect();
     let is_short = |it: &Shard| it.leader.is_some() && it.voters.len() < it.target.len().min(3);
     let was_new = || {
         remote.read(configuration.number - 1).is_ok_and(|it| it.as_ref().is_some_and(is_unfinished))

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_control::{Change, Configuration, CoreReport, NodeState};
+use coracle_control::{Change, Configuration, CoreReport, Grouping, NodeState};
 use coracle_setup::fatal::Fatal;
 use serde::Serialize;
 
@@ -34,7 +34,7 @@ impl Plan<'_> {
     pub(super) fn moves(&self) -> Vec<Move<'_>> {
         let before = &self.cluster.configuration;
         let all = (0..self.cluster.controller()).map(|shard| {
-            let bytes = self.cluster.leader(shard).map_or(0, |leader| leader.report.data_bytes);
+            let bytes = self.cluster.share_of(shard, |it| it.data_bytes);
             Move {
                 shard,
                 from_set: before.shards[shard as usize],
@@ -141,6 +141,7 @@ impl Plan<'_> {
             notes.extend(pins.difference(others).map(|shard| format!("shard {shard}: {what}")));
         }
         notes.extend(self.leader_notes());
+        notes.extend(self.split_notes());
         if let Some(Change::Add(added)) = self.change {
             for id in added.iter().filter(|id| next.nodes[id].state == NodeState::Spare) {
                 notes.push(format!(
@@ -200,6 +201,25 @@ impl Plan<'_> {
         pins
     }
 
+    fn split_notes(&self) -> Vec<String> {
+        let (before, shards) = (&self.cluster.configuration, self.cluster.controller());
+        if (before.grouping, self.next.grouping) != (Grouping::Whole, Grouping::Splitting) {
+            return Vec::new();
+        }
+        let groups = counted(before.group_count() as usize, "Raft group");
+        let first = if self.change == Some(&Change::Split) { "" } else { " first" };
+        let mut notes = vec![format!(
+            "split{first}: {groups} -> {shards}, one for each shard. That copies nothing, pauses \
+             clients for less than a second, and cannot be undone"
+        )];
+        let sum =
+            |at: usize| self.cluster.conditions.values().map(|it| it.sampled[at]).sum::<u64>();
+        notes.extend((100 * sum(1)).checked_div(sum(0)).map(|percent| {
+            format!("{percent} % of commands have keys in several shards, and will take longer")
+        }));
+        notes
+    }
+
     fn leader_notes(&self) -> Vec<String> {
         let (before, pins) = (&self.cluster.configuration, self.next.leader_pins());
         let mut notes = Vec::new();
@@ -224,14 +244,15 @@ impl Plan<'_> {
         let comes = |&shard: &u32| {
             self.next.replicas(shard).contains(&id) && !self.cluster.holds(id, shard)
         };
-        let leaders =
-            (0..self.cluster.controller()).filter(comes).filter_map(|it| self.cluster.leader(it));
-        leaders.fold((0, 0), |(memory, disk): (u64, u64), it| {
-            (
-                memory.saturating_add(it.report.memory_bytes),
-                disk.saturating_add(it.report.data_bytes),
-            )
-        })
+        (0..self.cluster.controller()).filter(comes).fold(
+            (0, 0),
+            |(memory, disk): (u64, u64), it| {
+                (
+                    memory.saturating_add(self.cluster.share_of(it, |it| it.memory_bytes)),
+                    disk.saturating_add(self.cluster.share_of(it, |it| it.data_bytes)),
+                )
+            },
+        )
     }
 
     /// Warns of nodes that the moves, also earlier ones, leave with little memory.
@@ -241,8 +262,7 @@ impl Plan<'_> {
                 (self.needs_of(id).0, self.cluster.resources(id).memory_free_bytes?);
             let held =
                 (0..self.cluster.controller()).filter(|&shard| self.cluster.holds(id, shard));
-            let held: u64 =
-                held.filter_map(|it| Some(self.cluster.leader(it)?.report.memory_bytes)).sum();
+            let held: u64 = held.map(|it| self.cluster.share_of(it, |it| it.memory_bytes)).sum();
             let result = match self.next.moves_leave_room() {
                 true => "so some moves may wait; raise its `maxmemory`",
                 false => "so it may refuse jobs and new data",

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use coracle_control::{Configuration, FeatureLevel, Loading, NodeState, Resources};
+use coracle_control::{Configuration, FeatureLevel, Grouping, Loading, NodeState, Resources};
 use coracle_dial::endpoint;
 use coracle_engine::{ClusterMap, Database};
 use serde::Serialize;
@@ -38,6 +38,9 @@ pub(crate) struct Status {
     #[serde(flatten)]
     outlook: Outlook,
     feature_level: FeatureLevel,
+    grouping: Grouping,
+    /// The shards that the cluster has, or will have after its split.
+    shard_count: u32,
     upgrade: Option<Upgrade>,
     pub(super) remaining_bytes: u64,
     #[serde(flatten)]
@@ -94,8 +97,7 @@ struct ShardStatus {
 
 impl Status {
     pub(crate) fn of(cluster: &ClusterReport, rates: &mut Rates) -> Self {
-        let all: Vec<Shard> =
-            (0..=cluster.controller()).map(|shard| cluster.shard(shard)).collect();
+        let all: Vec<Shard> = cluster.groups().map(|shard| cluster.shard(shard)).collect();
         let remaining = all.iter().map(|it| it.total_bytes.saturating_sub(it.copied_bytes));
         let remaining_bytes = remaining.clone().sum();
         rates.record(Instant::now(), remaining.collect());
@@ -118,6 +120,8 @@ impl Status {
         let controller = shards.pop().expect("it comes after the shards");
         Self {
             config,
+            grouping: all.grouping,
+            shard_count: cluster.controller(),
             confirmed: cluster.is_confirmed,
             settled,
             moving,
@@ -193,6 +197,7 @@ impl Status {
                 self.feature_level
             ))
             + &self.upgrade.as_ref().map(Upgrade::text).unwrap_or_default()
+            + &self.grouping()
             + &self.pause()
             + &self.epoll()
             + &self.split()
@@ -200,6 +205,17 @@ impl Status {
             + &self.unequal_settings()
             + &password_file::notes(files)
             + &self.backups()
+    }
+
+    fn grouping(&self) -> String {
+        let count = self.shard_count;
+        match self.grouping {
+            Grouping::Whole => line(&format!(
+                "one shard for each core; they split into {count} when the cluster grows"
+            )),
+            Grouping::Splitting => line(&format!("splitting into {count} shards")),
+            Grouping::Founded | Grouping::Split => String::new(),
+        }
     }
 
     fn pause(&self) -> String {
@@ -381,7 +397,7 @@ impl Status {
 impl NodeStatus {
     fn of(id: u32, cluster: &ClusterReport, all: &[Shard]) -> Self {
         let node = &cluster.configuration.nodes[&id];
-        let shards = 0..cluster.controller();
+        let shards = cluster.shards();
         Self {
             address: endpoint(&node.host, node.plain_port),
             up: cluster.is_up(id),

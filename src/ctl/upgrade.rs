@@ -66,7 +66,7 @@ impl Upgrade {
         };
         let mut blockers = Vec::from_iter(all.nodes.iter().filter_map(blocker));
         if blockers.is_empty() {
-            let mut problems = (0..=cluster.controller()).flat_map(|it| cluster.shard(it).problems);
+            let mut problems = cluster.groups().flat_map(|it| cluster.shard(it).problems);
             blockers.extend(problems.find(|problem| !problem.ends_with("has full memory")));
         }
         let held_by = cluster.conditions.keys().copied().filter(holds).collect();

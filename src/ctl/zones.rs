@@ -25,7 +25,7 @@ pub(super) struct Zones {
 impl Zones {
     pub(super) fn of(cluster: &ClusterReport) -> Self {
         let all = &cluster.configuration;
-        let each = (0..=cluster.controller()).map(|shard| cluster.safety(shard));
+        let each = cluster.groups().map(|shard| cluster.safety(shard));
         let safety = each.reduce(Safety::and).unwrap_or_default();
         let mut zones = BTreeMap::<_, Vec<_>>::new();
         for (&id, node) in &all.nodes {
@@ -55,7 +55,7 @@ impl Zones {
 
 /// What all shards and the controller survive under a configuration, if no node recovers.
 pub(super) fn safety_under(cluster: &ClusterReport, configuration: &Configuration) -> Safety {
-    let each = (0..=cluster.controller()).map(|shard| cluster.safety_under(configuration, shard));
+    let each = cluster.groups().map(|shard| cluster.safety_under(configuration, shard));
     each.reduce(Safety::and).unwrap_or_default()
 }
 
@@ -68,7 +68,7 @@ pub(super) fn notes(cluster: &ClusterReport, next: &Configuration) -> Vec<String
     }
     let fatal = |it: &Configuration, shard| it.safety_of(it.members(shard), |_| true).fatal_zones;
     let mut added = BTreeMap::<String, Vec<u32>>::new();
-    for shard in 0..=cluster.controller() {
+    for shard in cluster.groups() {
         for zone in &fatal(next, shard) - &fatal(before, shard) {
             added.entry(zone).or_default().push(shard);
         }

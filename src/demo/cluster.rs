@@ -318,6 +318,7 @@ impl Cluster {
             (format!("join = {others:?}\n"), node.table())
         };
         let security = self.security().map(Security::settings).unwrap_or_default();
+        let groups = fixed.groups.map(|count| format!("groups = {count}\n")).unwrap_or_default();
         let leaders = if common.one_leads { "[1]" } else { "[]" };
         // The nodes share one machine.
         let maxmemory = default_maxmemory_bytes(
@@ -326,13 +327,12 @@ impl Cluster {
             common.supplies.memory_bytes,
         );
         format!(
-            "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\ngroups = {}\n\
+            "id = {id}\ncluster = \"demo\"\ndata_dir = {:?}\ncores = {:?}\n{groups}\
              log = {:?}\nmaxmemory = {maxmemory}\nprefault = {}\n\
              admin_port = {}\nsentinel_port = {}\nredeliver = {}\n{join}{security}\n\
              [raft]\nleaders = {leaders}\n\n[wal]\nmin_size = {}\n{tables}",
             node.data_dir.display().to_string(),
             self.plan.cpus_of(id, fixed.cores),
-            fixed.groups,
             common.log,
             common.supplies.memory_bytes,
             node.ports.admin,

@@ -28,13 +28,14 @@ pub(super) struct Fixed {
     pub(super) nodes: u32,
     /// Cores per node.
     pub(super) cores: u16,
-    /// Groups.
-    pub(super) groups: u32,
+    /// Groups, unless the nodes choose.
+    pub(super) groups: Option<u32>,
 }
 
 impl fmt::Display for Fixed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} nodes of {} cores, {} groups", self.nodes, self.cores, self.groups)
+        write!(f, "{} nodes of {} cores", self.nodes, self.cores)?;
+        self.groups.map_or(Ok(()), |groups| write!(f, ", {groups} groups"))
     }
 }
 
@@ -216,7 +217,7 @@ fn unusable(path: &Path) -> impl FnOnce(io::Error) -> Fatal {
 mod tests {
     use super::*;
 
-    const FIXED: Fixed = Fixed { nodes: 3, cores: 2, groups: 8 };
+    const FIXED: Fixed = Fixed { nodes: 3, cores: 2, groups: Some(8) };
 
     /// A kept directory remembers its layout, and only one demo uses it.
     #[test]
@@ -228,7 +229,7 @@ mod tests {
         assert!(error.what.contains("is running"), "{error}");
         first.remove();
         drop(first);
-        let other = Fixed { groups: 4, ..FIXED };
+        let other = Fixed { groups: None, ..FIXED };
         let second = DemoDir::open_in(&path, true, other).expect("kept");
         assert_eq!(second.fixed(), other, "no node has taken the first layout");
         fs::create_dir(path.join("node-1")).expect("a node's data");

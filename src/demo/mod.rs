@@ -43,9 +43,9 @@ pub(crate) struct DemoArgs {
     /// among the nodes, at least one core each
     #[arg(long, value_name = "LIST")]
     cores: Option<CpuList>,
-    /// Number of shards, each a Raft group
-    #[arg(long, visible_alias = "shard-count", default_value_t = 64)]
-    groups: u32,
+    /// Number of shards, each a Raft group; default: one for each core, until the cluster grows
+    #[arg(long, visible_alias = "shard-count")]
+    groups: Option<u32>,
     #[command(flatten)]
     load: LoadArgs,
     /// Keep the data under this name and start from it next time
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn cpus_are_shared_out() {
         let plan = |usable: &[u16], chosen: Option<&[u16]>, nodes, cores| {
-            let fixed = files::Fixed { nodes, cores, groups: 8 };
+            let fixed = files::Fixed { nodes, cores, groups: None };
             let chosen = chosen.map(<[u16]>::to_vec);
             Plan { fixed, chosen, usable: usable.to_vec() }.cpus(fixed)
         };

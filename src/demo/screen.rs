@@ -17,11 +17,7 @@ const ENDPOINTS_SHOWN: usize = 3;
 /// Prints what is running, and how to reach it from outside.
 pub(super) fn overview(cluster: &Cluster) {
     let (plain, cores) = (cluster.plain_endpoints(), cluster.core_endpoints());
-    let title = format!(
-        "Coracle is running on this machine: {}, {} (Raft groups)",
-        counted(plain.len(), "node"),
-        counted(cluster.dir().fixed().groups as usize, "shard"),
-    );
+    let title = format!("Coracle is running on this machine: {}", counted(plain.len(), "node"));
     let port = |all: &[String]| all[0].rsplit(':').next().unwrap_or_default().to_owned();
     let endpoints = plain[..plain.len().min(ENDPOINTS_SHOWN)].join(",");
     let (export, cli) = (format!("export CORACLE_ENDPOINTS={endpoints}"), program() + " cli");

@@ -34,7 +34,7 @@ const connection = {
   sentinelRootNodes: ['10.0.0.1', '10.0.0.2', '10.0.0.3'].map((host) => ({ host, port: 26379 })),
   // It listens to only one Sentinel, which may hang.
   sentinelClientOptions: { pingInterval: 1000, socket: { socketTimeout: 3000 } },
-  nodeClientOptions: { password: 'PASSWORD', database: 100 },
+  nodeClientOptions: { password: 'PASSWORD' },
 };
 """
 }

@@ -106,12 +106,12 @@ def haproxy(servers, configuration, **variables):
 
 
 def wait_for_all_shards(connect):
-    """Jobs need only the shard of their database, which a broken link may spare."""
+    """Jobs go on at one node, while a broken link may leave others without a leader."""
 
     def are_served():
         with contextlib.suppress(redis.RedisError):
             # They stay open, so that a load balancer spreads them.
-            clients = [connect(db=0, socket_timeout=3) for _ in range(12)]
+            clients = [connect(socket_timeout=3) for _ in range(12)]
             return all(it.mset({f"probe:{n}": n for n in range(64)}) for it in clients)
 
     wait_until("new clients can write to all shards", are_served, PATIENCE, every=0.3)
@@ -218,7 +218,7 @@ def _():
 @case("HAProxy moves clients without timeouts, and their scripts, to other nodes")
 def _():
     with running(Coracle, SETTINGS) as (servers, application), haproxy(servers, HAPROXY_CFG):
-        url = f"redis://:{PASSWORD}@127.0.0.1/100"
+        url = f"redis://:{PASSWORD}@127.0.0.1"
         plain = f"options = {{}}\napp = Celery(broker={url!r}, backend={url!r})\n"
         applications = [
             application("Celery", plain + "app.conf.broker_transport_options = options")

@@ -119,7 +119,7 @@ class Servers:
         for at, machine in enumerate(self.machines):
             machine.next = self.machines[(at + 1) % len(HOSTS)]
 
-    def client(self, host, db=100, **options):
+    def client(self, host, db=0, **options):
         return redis.Redis(host, password=PASSWORD, db=db, retry=None, **options)
 
     def master(self, **options):
@@ -156,7 +156,7 @@ class Coracle(Servers):
     def prepare(self, host):
         cpus = sorted(os.sched_getaffinity(0))
         (self.folder / f"{host}.toml").write_text(
-            f'data_dir = "{host}"\nbind = ["{host}"]\njoin = {HOSTS}\nshard_count = 8\n'
+            f'data_dir = "{host}"\nbind = ["{host}"]\njoin = {HOSTS}\n'
             f'cores = [{cpus[HOSTS.index(host) % len(cpus)]}]\nrequirepass_file = "password"\n'
             f'wal.segment_size = "16MiB"\n{self.settings}'
         )
@@ -180,7 +180,9 @@ class Coracle(Servers):
         return self.run(f"ctl {line} {access} --endpoints {','.join(f'{it}:6379' for it in HOSTS)}")
 
     def leads_a_shard(self, machine):
-        return self.client(machine.host).info()["coracle_groups_led"] > 0
+        """A single shard counts for all, because its leader stays with the clients."""
+        info = self.client(machine.host).info()
+        return info["coracle_groups"] == 1 or info["coracle_groups_led"] > 0
 
     def settle(self):
         """`--wait` alone does not wait for the links of a node that was cut off."""
@@ -205,7 +207,7 @@ class RedisWithSentinels(Servers):
         (self.folder / host).mkdir()
         server, sentinel = self.folder / host / "redis.conf", self.folder / host / "sentinel.conf"
         server.write_text(
-            f'dir "{server.parent}"\nrequirepass {PASSWORD}\nmasterauth {PASSWORD}\ndatabases 101\n'
+            f'dir "{server.parent}"\nrequirepass {PASSWORD}\nmasterauth {PASSWORD}\n'
             'appendonly yes\nappendfsync always\nsave ""\nrepl-diskless-sync-delay 0\n'
             + (f"replicaof {HOSTS[0]} 6379\n" if host != HOSTS[0] else "")
         )

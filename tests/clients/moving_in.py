@@ -104,7 +104,8 @@ class Move:
                 raise WrongCopy(f"the tool has ended: {ending(self.tool)}")
             for node in self.cluster.alive():
                 if node.process.poll() is not None:
-                    raise AssertionError(f"a node has ended: {node.log.read_text()[-450:]}")
+                    end = node.log.read_text().split("\n   0: ")[0][-450:]
+                    raise AssertionError(f"a node has ended: {end}")
             for jobs in self.queues.values():
                 for process in jobs.processes:
                     process.check_running()

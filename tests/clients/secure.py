@@ -25,13 +25,13 @@ def url(port, host=HOST, db=0):
     return f"rediss://shop:{PASSWORD}@{host}:{port}/{db}?ssl_cert_reqs=required&ssl_ca_certs={CA}"
 
 
-os.environ["QUEUE_URL"] = url(PLAIN_PORTS[0], db=100)
+os.environ["QUEUE_URL"] = url(PLAIN_PORTS[0])
 sys.path += [str(queues.JOBS), str(Path(__file__).parents[2] / "client/python")]
 import celery_jobs  # noqa: E402
 from coracle import Client  # noqa: E402
 
 scratch = tempfile.TemporaryDirectory()
-worker = queues.start("Celery", "worker", url(PLAIN_PORTS[-1], db=100), scratch.name)
+worker = queues.start("Celery", "worker", url(PLAIN_PORTS[-1]), scratch.name)
 
 
 def redis_cli(port, *words, tls=("--tls", "--cacert", CA)):

@@ -66,6 +66,21 @@ fn a_load_uses_any_database_and_can_remove_its_keys() {
     assert_eq!(node.client().run("DBSIZE"), Reply::Integer(0));
 }
 
+/// Its first key alone would pass it off as one for the leader of that shard.
+#[test]
+fn a_transaction_of_a_follower_may_go_on_in_another_database() {
+    let (cluster, _secret) = start(Options::default());
+    let mut client = connect(&cluster.nodes[1]);
+    until_delegated(&cluster.nodes[1], || drop(eval(&mut client, "redis.call('INCR', 'n')")));
+    for round in 1..=20 {
+        for line in ["SELECT 100", "MULTI", "INCR a", "APPEND b x", "SELECT 163", "INCR a"] {
+            client.run(line);
+        }
+        let Reply::Array(replies) = client.run("EXEC") else { panic!("it is not executed") };
+        assert_eq!([&replies[0], &replies[3]], [&Reply::Integer(round); 2]);
+    }
+}
+
 #[test]
 fn the_tools_show_colocated_databases() {
     let (cluster, _secret) = start(Options { groups: 3, ..Options::single() });

@@ -286,7 +286,7 @@ fn nodes_are_killed_added_and_removed_at_the_prompt() {
     let dir = scratch();
     let demo = |input: &str, code| {
         let mut command = coracle(dir.path());
-        command.args(["demo", "--cores", "0", "--groups", "4", "--keep", "mine"]);
+        command.args(["demo", "--cores", "0", "--keep", "mine"]);
         let output = with_input(command, input);
         let (out, err) = shown(&output);
         assert_eq!(output.status.code(), Some(code), "{out}\n{err}");
@@ -295,8 +295,14 @@ fn nodes_are_killed_added_and_removed_at_the_prompt() {
     let input = "set a one\nKILL 1\nnodes\nstatus --wait\nappend a two\nstart 1\nadd\nmove 0 2\n\
                  remove 1\nquery\nget a\n";
     let (out, _) = demo(input, 0);
-    for want in [" down ", "node 4 has joined", "pinned: shard 0", "removed: node 1", "\nonetwo\n"]
-    {
+    for want in [
+        " down ",
+        "4 has joined",
+        "split first",
+        "pinned: shard 0",
+        "removed: node 1",
+        "\nonetwo\n",
+    ] {
         assert!(out.contains(want), "'{want}' is not in\n{out}");
     }
     let (out, err) = demo("start 1\nstart 2\nkill two\nremove 9\nadd spare\nget a\n", 1);

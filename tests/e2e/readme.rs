@@ -176,11 +176,7 @@ fn three_machines_keep_a_job_queue_through_the_loss_of_one() {
         let test = "three_machines_keep_a_job_queue_through_the_loss_of_one";
         return skip(test, "a default port is in use on all addresses");
     }
-    let cpus = rustix::thread::sched_getaffinity(None).expect("the CPUs of this process").count();
-    let local = |block: String| {
-        let count = format!("--core-count {}", cpus.min(2));
-        block.replace("10.0.0.", &network).replace("--core-count 2", &count)
-    };
+    let local = |block: String| block.replace("10.0.0.", &network);
     let steps: Vec<_> = blocks(TUTORIAL).into_iter().map(local).collect();
     let [password, start, init, produce, ask, consume] = &steps[..] else { panic!("{steps:?}") };
 

@@ -52,8 +52,12 @@ impl Desk {
         desk
     }
 
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
     fn link(&self, node: &Node, name: &str) {
-        symlink(&node.data_dir, self.0.path().join(name)).expect("a link");
+        symlink(&node.data_dir, self.path(name)).expect("a link");
     }
 
     pub(crate) fn run(&self, line: &str, cluster: Option<&Cluster>) -> Told {
@@ -82,7 +86,7 @@ impl Desk {
 
     /// The strings in a backup.
     pub(crate) fn strings(&self, target: &str) -> BTreeMap<String, String> {
-        let (target, mut all) = (Target::folder(&self.0.path().join(target)), BTreeMap::new());
+        let (target, mut all) = (Target::folder(&self.path(target)), BTreeMap::new());
         let read = Backup::open(&target, None).expect("a backup").read(&(), &mut |record| {
             if let coracle_rdb::Value::String(value) = record.value {
                 let [key, value] = [record.key, value].map(|it| it.escape_ascii().to_string());

@@ -46,7 +46,7 @@ const CORE: &[&[&str]] = &[
     &["coordinator", "maintenance"],
     &["requests"],
     &["cluster"],
-    &["drain", "tick", "stats", "status", "inspect"],
+    &["start", "drain", "tick", "stats", "status", "inspect"],
 ];
 
 /// What is in the folder of the engine at most: files and folders.

@@ -37,7 +37,7 @@ pub(crate) fn run_each(context: &Context) -> Result<Outcome> {
         outcome.skip("benchmarks", "Python 3 is missing, see step environment");
         return Ok(outcome);
     }
-    // Clients that two benchmarks need. They are no part of the product.
+    // Clients that some benchmarks need. They are no part of the product.
     let clients = ["build", "--locked", "--package", "coracle-bench", "--bins"];
     process::run(&mut context.cargo(&clients), CARGO_LIMIT)?;
     for name in names(context)? {

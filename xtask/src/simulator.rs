@@ -27,7 +27,7 @@ const PROFILE_SECONDS: u64 = 20;
 const TWICE_SEEDS: u64 = 30;
 /// The same for the profiles with code of their own.
 const TWICE_PROFILES: &str = "transaction-moves collection-moves queue-moves backup-moves \
-    pipelines large colocated failover cores restores scripts sole waits";
+    pipelines large colocated failover cores restores scripts sole waits splits";
 
 pub(crate) fn stored_seeds(context: &Context) -> Result<Outcome> {
     let runs = [

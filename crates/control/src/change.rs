@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::configuration::ALIVE_SECONDS;
 use crate::{
-    Configuration, FeatureLevel, InvalidConfiguration, LeaderPin, Node, NodeState, Policy,
-    ReplicationFactor, Role,
+    Configuration, FeatureLevel, Grouping, InvalidConfiguration, LeaderPin, Node, NodeState,
+    Policy, ReplicationFactor, Role,
 };
 
 /// Maximum number of nodes in a set. More would only make each write slower.
@@ -58,6 +58,8 @@ pub enum Change {
     },
     /// Drains nodes, after which the cluster removes them permanently.
     Remove(Vec<u32>),
+    /// Makes each shard a Raft group. Other changes do so too if they need it.
+    Split,
     /// Sets the policy for automatic changes.
     Policy(Policy),
     /// Sets the replication factor, and computes sets of that size.
@@ -157,6 +159,9 @@ pub enum ChangeError {
     /// A leader is to be pinned to a node without a replica. Holds the shard and the node.
     #[error("node {1} has no replica of shard {0}")]
     NoReplica(u32, u32),
+    /// The groups are not whole.
+    #[error("each shard is a Raft group already, or is about to be")]
+    AlreadySplit,
     /// The configuration is of a release before 0.5.0. Holds its feature level.
     #[error("this needs feature level 7, and the cluster has level {0}")]
     Outdated(FeatureLevel),
@@ -212,6 +217,10 @@ impl Configuration {
             &Change::Policy(Policy::Auto { timeout_seconds: short @ ..ALIVE_SECONDS }) => {
                 return Err(ChangeError::ShortTimeout(short));
             }
+            Change::Split => {
+                require(self.grouping == Grouping::Whole, ChangeError::AlreadySplit)?;
+                next.grouping = Grouping::Splitting;
+            }
             Change::Policy(policy) => next.policy = *policy,
             &Change::Replicas { factor, recompute } => next.replicate(factor, recompute)?,
         }
@@ -235,7 +244,7 @@ impl Configuration {
             next.balance_leaders();
         }
         next.may_follow(self)?;
-        Ok(next.without_outdated())
+        Ok(next.without_outdated().split_if_needed())
     }
 
     fn join(&mut self, sets: &BTreeMap<u32, Vec<u32>>) -> Result<(), ChangeError> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FeatureLevel, ReplicationFactor};
+use crate::{FeatureLevel, Grouping, ReplicationFactor};
 
 /// The first members of a shard when there are enough founders. Every log begins with them, so this
 /// does not follow the replication factor.
@@ -65,6 +65,9 @@ pub struct Configuration {
     /// because such a node still runs for a moment, and what was promised to its cores still holds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub core_counts: BTreeMap<u32, u16>,
+    /// Whether shards share their Raft groups. Anything but the default needs feature level 8.
+    #[serde(default, skip_serializing_if = "Grouping::is_implied")]
+    pub grouping: Grouping,
     /// See [`Self::has_standalone_databases`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standalone_databases: Option<bool>,
@@ -210,6 +213,11 @@ impl Founders {
         Self { data: except(Role::Ctrl).collect(), controllers }
     }
 
+    /// Whether all shards have the same first members.
+    pub const fn are_one_set(&self) -> bool {
+        self.data.len() <= FIRST_MEMBERS
+    }
+
     /// The first members of a shard, beginning with its preferred leader.
     pub fn of_shard(&self, shard: u32) -> Vec<u32> {
         let (first, count) = (shard as usize, self.data.len());
@@ -226,8 +234,7 @@ impl Configuration {
         let roles: Vec<_> = nodes.iter().map(|(&id, node)| (id, node.role)).collect();
         let founders = Founders::of(&roles);
         nodes.values_mut().for_each(|node| node.state = NodeState::Active);
-        let set_count =
-            if founders.data.len() > FIRST_MEMBERS { founders.data.len() as u32 } else { 1 };
+        let set_count = if founders.are_one_set() { 1 } else { founders.data.len() as u32 };
         let set = |first| {
             let mut nodes = founders.of_shard(first);
             nodes.sort_unstable();
@@ -335,6 +342,8 @@ impl Configuration {
         require((1..=CORES_MAX).contains(&self.cores), "it needs 1 to 256 cores")?;
         require((1..=16384).contains(&self.buckets), "it needs 1 to 16384 buckets")?;
         require((1..=self.buckets.into()).contains(&shards), "each shard needs a bucket")?;
+        let can_be_whole = usize::from(self.cores) < shards && self.founders.are_one_set();
+        require(self.grouping.is_implied() || can_be_whole, "it cannot have had whole groups")?;
         require(self.nodes.len() <= NODES_MAX, "it has more than 1024 nodes")?;
         let is_free = |id: &u32| *id != 0 && !self.removed.contains(id);
         require(self.nodes.keys().all(is_free), "a node has id 0, or that of a removed node")?;
@@ -371,7 +380,7 @@ impl Configuration {
         self.spares_kept = self.spares_kept.or(before.spares_kept);
         self.vacancies = self.vacancies.or_else(|| before.vacancies.clone());
         self.holds_expiry = self.holds_expiry.or(before.holds_expiry);
-        Ok(self.without_outdated())
+        Ok(self.without_outdated().split_if_needed())
     }
 
     /// Checks that a client may store this configuration after `before`. Only the cluster itself
@@ -388,6 +397,8 @@ impl Configuration {
         let is_understood = before.level <= FeatureLevel::NEWEST && self.level >= before.level;
         require(is_understood, &format!("the program that made it {upgrade}"))?;
         require(self.level <= FeatureLevel::NEWEST, "its feature level is unknown to this node")?;
+        let splits = (before.grouping, self.grouping) == (Grouping::Whole, Grouping::Splitting);
+        require(splits || self.grouping == before.grouping, "groups only split, by 'splitting'")?;
         let are_kept = before.nodes.keys().all(|id| self.nodes.contains_key(id));
         require(are_kept && self.removed == before.removed, "nodes go by the state 'leaving'")?;
         // Hosts appear in lines of the Redis protocol, such as `-MOVED`.

@@ -25,7 +25,7 @@ impl Configuration {
         next.leaders[shard as usize] = node;
         let pins = next.leader_pins.get_or_insert_default();
         pins.insert(shard, LeaderPin { node, is_measured: false });
-        Ok(next)
+        Ok(next.split_if_needed())
     }
 
     /// The next configuration, if the leaders are even by node and not by core, as earlier versions

@@ -28,6 +28,7 @@ mod balance;
 mod change;
 mod configuration;
 mod cores;
+mod grouping;
 mod leaders;
 mod level;
 mod load;
@@ -44,6 +45,7 @@ pub use configuration::{
     ALIVE_SECONDS, Configuration, Founders, InvalidConfiguration, LeaderPin, Loading, Node,
     NodeState, Policy, Role, Start,
 };
+pub use grouping::Grouping;
 pub use level::FeatureLevel;
 pub use load::{CoreLoad, ShardLoad};
 pub use plan::{Balance, Burden, Relief, ShardCost};

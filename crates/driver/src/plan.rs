@@ -46,6 +46,8 @@ const IN_USE_SEGMENTS_MIN: u64 = 3;
 pub(crate) struct Levels {
     /// The core is writing a checkpoint.
     pub(crate) is_checkpointing: bool,
+    /// See [`coracle_engine::Core::owes_checkpoint`].
+    pub(crate) owes_checkpoint: bool,
     /// Length of the newest checkpoint file; 0 if there is none.
     pub(crate) newest_bytes: u64,
     /// The part of that file that is collections.

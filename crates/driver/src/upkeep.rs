@@ -199,7 +199,7 @@ impl Upkeep {
             let cycle = (self.newest_bytes + grown) as f64;
             self.sections_per_appended = cycle / (interval as f64 * CYCLE_PER_INTERVAL);
             let period = checkpoint_period.as_secs_f64() * CYCLE_PER_INTERVAL;
-            let is_urgent = levels.is_pressed || has_shrunk;
+            let is_urgent = levels.is_pressed || has_shrunk || levels.owes_checkpoint;
             let pressed = if is_urgent { PRESSED_BYTES_PER_SECOND } else { 0.0 };
             let quiet = self.quiet.bytes_per_second();
             let least = (cycle / period).max(SECTIONS_BYTES_PER_SECOND).max(pressed).max(quiet);
@@ -213,6 +213,7 @@ impl Upkeep {
             || (self.appended_bytes > 0 && now >= self.began + checkpoint_period)
             || self.is_due_for_space(levels, now)
             || has_shrunk
+            || levels.owes_checkpoint
             || self.retry_at.is_some();
         let is_for_start = !due && self.is_start_long();
         let due = (due || is_for_start) && self.retry_at.is_none_or(|at| now >= at);

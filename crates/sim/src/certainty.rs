@@ -115,7 +115,9 @@ impl World {
     }
 
     fn working_leaders(&self) -> Option<Vec<(usize, Term)>> {
-        (0..self.plan.groups).map(|group| self.working_leader(GroupId::new(group))).collect()
+        (0..self.plan.groups)
+            .map(|group| self.working_leader(self.invariants.serving(GroupId::new(group))))
+            .collect()
     }
 
     /// The node that leads a shard with an undisturbed quorum and takes writes, and its term.

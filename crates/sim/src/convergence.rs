@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use coracle_control::{Configuration, FeatureLevel};
+use coracle_control::{Configuration, FeatureLevel, Grouping};
 use coracle_engine::{ClusterMap, Core};
 use coracle_raft::{GroupId, Membership, NodeId};
 
@@ -93,7 +93,7 @@ impl World {
 
     /// The shards and the controller.
     fn groups(&self) -> impl Iterator<Item = GroupId> {
-        (0..=self.plan.groups).map(GroupId::new)
+        (0..=self.plan.groups).map(GroupId::new).filter(|&id| self.invariants.serving(id) == id)
     }
 
     fn whole_nodes(&self) -> impl Iterator<Item = usize> {
@@ -127,6 +127,9 @@ impl World {
             // It takes every founder to report its version.
             let is_possible = !(0..self.nodes.len()).any(|node| self.is_lost(node));
             return is_possible.then(|| "the cluster has no configuration".to_owned());
+        }
+        if newest.grouping == Grouping::Splitting {
+            return Some("the groups do not split".to_owned());
         }
         let map = ClusterMap::of(newest.clone());
         let stored = self.whole_nodes().filter_map(|node| {

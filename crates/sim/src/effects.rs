@@ -36,7 +36,11 @@ impl World {
             storage.execute(&mut effects);
         }
         let addr = self.hosts[host].addr;
-        effects.divergences.retain(|found| self.phantom_key != Some(found.group));
+        // The groups of a split doubt their keys until they have compared them.
+        let (key, map) = (self.phantom_key, &self.map);
+        let is_excused =
+            |group| key == Some(group) || (key.is_some() && key == map.parent_of(group));
+        effects.divergences.retain(|found| !is_excused(found.group));
         if let Some(found) = effects.divergences.first().filter(|_| !self.is_restoring) {
             let violation = DIGESTS.broken(addr, found.group, format!("{found:?}"));
             return Err(self.violation(&violation));
@@ -97,7 +101,7 @@ fn without_unused(mut effects: Effects) -> Effects {
     let Effects {
         proposed, stopped, refused, leaders, divergences, events,
         publications, script_reads, node_queries, documents,
-        policy_decision: _, has_failover_news: _,
+        policy_decision: _, has_failover_news: _, has_split,
         // These wait for the next tick.
         room_requests: _,
         // These are taken.
@@ -110,6 +114,7 @@ fn without_unused(mut effects: Effects) -> Effects {
     leaders.clear();
     divergences.clear();
     events.clear();
+    *has_split = false;
     publications.clear();
     script_reads.clear();
     documents.clear();

@@ -229,7 +229,9 @@ impl World {
             Err(error) => return Err(self.failure("recovery", format!("{addr}: {error}"))),
         };
         recovery.log_ends_in(report.newest_segment);
-        for group in map.groups_for(addr).filter(|&group| report.is_damaged(group)) {
+        for group in
+            map.clone().grouped(false).groups_for(addr).filter(|&group| report.is_damaged(group))
+        {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }
         let end =

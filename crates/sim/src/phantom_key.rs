@@ -18,6 +18,11 @@ pub(crate) const KEY: &[u8] = b"xstray";
 const COMPARED_MAX: Micros = 20 * SECOND;
 
 impl World {
+    /// The group that has the key now.
+    fn phantom_group(&self) -> Option<GroupId> {
+        self.phantom_key.map(|_| self.invariants.serving(self.group_of(KEY)))
+    }
+
     /// Lets the phantom key appear at a node, once per run.
     ///
     /// Damage of the victim's log shows at a time that nobody chooses, so it cannot wait for
@@ -40,7 +45,7 @@ impl World {
     /// A diverged replica gives no snapshot, so its group cannot bear the loss of another one. The
     /// victim may be lost if it alone has the key, which may also come after the loss.
     pub(crate) fn may_lose_victim(&self) -> bool {
-        let Some(group) = self.phantom_key else { return true };
+        let Some(group) = self.phantom_group() else { return true };
         let is_clean =
             |core: &Core| core.version_of(group, KEY).is_none() && !core.has_diverged(group);
         let mut others = self.nodes_in_service();
@@ -50,7 +55,7 @@ impl World {
 
     /// Whether a move waits because replicas differ and no majority says who is right.
     pub(crate) fn is_move_undecided(&self) -> bool {
-        let Some(group) = self.phantom_key else { return false };
+        let Some(group) = self.phantom_group() else { return false };
         let differs = |core: &Core| core.stats().undecided + core.stats().diverged > 0;
         let mut cores = self.members(group).into_iter().filter_map(|it| self.core_with(it, group));
         cores.any(differs)
@@ -59,7 +64,7 @@ impl World {
     /// The node that holds the phantom key while all other replicas of its group do not, after all
     /// of them had time to find that out.
     pub(crate) fn lone_holder(&mut self) -> Result<Option<usize>, Failure> {
-        let Some(group) = self.phantom_key else { return Ok(None) };
+        let Some(group) = self.phantom_group() else { return Ok(None) };
         let end = self.now + COMPARED_MAX;
         while self.now < end {
             let Some(holders) = self.holders(group) else { return Ok(None) };

@@ -77,7 +77,8 @@ pub struct Outcome {
 /// Runs a seed. All events go to `file` as well.
 pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcome {
     let started = Instant::now();
-    let chosen = options.profile.without_pops(seed);
+    let unsplit = options.profile.without_splits(seed);
+    let chosen = unsplit.without_pops(seed);
     let timeless = chosen.without_full_disks(seed).without_waits(seed).without_field_times(seed);
     let replicated = timeless.without_sole_replicas(seed);
     let base = replicated.without_walks(seed);
@@ -93,7 +94,7 @@ pub fn run(seed: u64, options: &Options, file: Option<Box<dyn Write>>) -> Outcom
     let plan = plan.with_failover(uniform).with_events(uniform).with_core_counts(chosen);
     let plan = plan.with_limits(chosen).with_restores(chosen);
     let plan = plan.with_walks(replicated).with_field_times(chosen).with_sole_replicas(timeless);
-    let plan = plan.with_waits(chosen).with_pops(options.profile);
+    let plan = plan.with_waits(chosen).with_pops(unsplit).with_split(options.profile);
     let mut world = None;
     plant_named(options.bug);
     coracle_engine::testing::tap_events(plan.has_events);

@@ -40,6 +40,7 @@ impl World {
     /// Whether a time to live that a client sets now counts: before there is log time, it depends
     /// on the clocks of leaders.
     pub(crate) fn times_count(&self, group: GroupId) -> bool {
+        let group = self.invariants.serving(group);
         let cores = self.hosts.iter().filter_map(|host| host.core.as_ref());
         let mut replicas = cores.filter(|core| core.group_status(group).is_some());
         let is_fair = self.plan.load.flush == 0.0 && self.plan.drift_ppm <= DRIFT_PPM_MAX;

@@ -108,6 +108,8 @@ impl World {
     /// Creates the cluster of a plan, and starts all founders.
     pub(crate) fn new(plan: Plan, trace: Trace) -> Result<Self, Failure> {
         let map = testing::map_of(plan.nodes, plan.cores, plan.buckets, plan.groups);
+        // It names the shards. Each core finds out whether it has split.
+        let map = if plan.splits_at.is_some() { map.founded_whole().grouped(false) } else { map };
         let (mut hosts, mut first_hosts) = (Vec::new(), vec![0]);
         for node in 1..=plan.all_nodes() {
             for core in 0..plan.cores_of(node as usize - 1) {

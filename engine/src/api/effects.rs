@@ -87,6 +87,9 @@ pub struct Effects {
     /// [`Core::failover_view`](crate::Core::failover_view) or
     /// [`Core::replica_clients`](crate::Core::replica_clients) may have changed.
     pub has_failover_news: bool,
+    /// The layout in [`Core::config`](crate::Core::config) is no longer whole. Each feed has been
+    /// copied to the groups that have split from its own.
+    pub has_split: bool,
     /// Newer versions of documents. Each is to be saved, and then given to
     /// [`Core::use_document`](crate::Core::use_document); until then it comes again now and then.
     pub documents: Vec<(Document, StoredDocument)>,

@@ -16,15 +16,17 @@ pub struct Forward {
     pub slot: SlotId,
     /// Whether the command reads or writes. The receiver checks it against the payload.
     pub access: Access,
+    /// The sender has chosen the group by a [whole](crate::ClusterMap::is_whole) layout.
+    pub is_whole: bool,
     /// The command as the sender encoded it. The receiver checks it.
     pub payload: Payload,
 }
 
 impl Forward {
-    /// Wraps a command for forwarding.
+    /// Wraps a command for forwarding, from a core whose layout is not whole.
     pub fn new(id: u64, at: WallMillis, command: &Command) -> Self {
         let (slot, access) = (command.slot(), command.access());
-        Self { id, at, slot, access, payload: command.payload().clone() }
+        Self { id, at, slot, access, is_whole: false, payload: command.payload().clone() }
     }
 }
 

@@ -90,6 +90,12 @@ pub struct CoreStats {
     pub forwards_received: u64,
     /// Commands of other cores refused because this one does not lead (counter).
     pub forwards_refused: u64,
+    /// Times a replica was given up, because the core could not reach the split by its log.
+    pub replicas_behind_split: u64,
+    /// Commands of clients that were sampled while the groups were whole (counter).
+    pub sampled_commands: u64,
+    /// Those of them with keys in several shards (counter).
+    pub sampled_cross_shard: u64,
     /// Forwarded writes without an answer whose outcome this core has found out.
     pub forwards_resolved: u64,
     /// `MOVED` redirections (counter).

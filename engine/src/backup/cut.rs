@@ -15,13 +15,15 @@ use crate::{ClusterMap, Reply, SLOT_COUNT, SlotId};
 pub struct Cut {
     /// A slot of each shard.
     slots: Vec<u64>,
+    bucket_count: usize,
 }
 
 impl Cut {
     /// A cut of all shards.
     pub fn new(map: &ClusterMap) -> Self {
         let slots = (0..map.group_count()).map(|shard| map.slots_of(GroupId::new(shard)));
-        Self { slots: slots.filter(|it| !it.is_empty()).map(|it| it.start.into()).collect() }
+        let slots = slots.filter(|it| !it.is_empty()).map(|it| it.start.into()).collect();
+        Self { slots, bucket_count: map.bucket_count().into() }
     }
 
     /// Reads that change nothing. If one fails, the marks would pause the other shards in vain.
@@ -64,11 +66,19 @@ impl Cut {
     /// The views of all shards, which know the transactions that count as committed.
     ///
     /// # Errors
-    /// If a shard has no view. The commands end the views of the others.
-    pub fn views(marks: &[Reply], seals: &[Reply]) -> Result<Vec<ViewHead>, (Lost, Vec<Words>)> {
+    /// If a shard has no view, or the groups have split since the layout was read. The commands end
+    /// the views of the others.
+    pub fn views(
+        &self,
+        marks: &[Reply],
+        seals: &[Reply],
+    ) -> Result<Vec<ViewHead>, (Lost, Vec<Words>)> {
         let parsed: Vec<_> = seals.iter().map(ViewHead::parse).collect();
         let refused = marks.iter().find(|reply| list_of(reply).is_none()).map(Lost::of);
-        if let Some(lost) = refused.or_else(|| parsed.iter().find_map(|it| it.clone().err())) {
+        let bucket_count: usize = parsed.iter().flatten().map(|view| view.buckets.len()).sum();
+        let has_split = bucket_count != self.bucket_count;
+        let failed = refused.or_else(|| parsed.iter().find_map(|it| it.clone().err()));
+        if let Some(lost) = failed.or(has_split.then(|| Lost("the groups have split".to_owned()))) {
             return Err((lost, parsed.iter().flatten().map(ViewHead::end).collect()));
         }
         let mut views: Vec<_> = parsed.into_iter().flatten().collect();

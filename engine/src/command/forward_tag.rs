@@ -69,7 +69,7 @@ pub(crate) struct Resolve {
 }
 
 impl Resolve {
-    /// More than the commands of a batch.
+    /// The most commands of a batch.
     const NUMBERS_MAX: u64 = 1024;
 
     /// The command for the bucket of `slot`.

@@ -90,6 +90,8 @@ entries {
     Hold = 184 [Write Shard Metadata] (key: Key, hold: Bytes, released: Bytes);
     /// Ends the holds of a bucket that have these numbers.
     Release = 185 [Write Internal Metadata] (numbers: Bytes);
+    /// The last entry of a whole group. Each of its shards has a log of its own from here on.
+    Split = 187 [Write Internal Metadata] ();
 
     // From a coordinator to the leader of a shard, see `two_phase`.
     /// Versions and expiries of keys of one shard. The expiry of the header says for how many of

@@ -29,8 +29,8 @@ use crate::sorted::SortedSet;
 use crate::store::{DropQueue, stable_hash};
 use crate::values::cache::Cache;
 use crate::{
-    CoreAddr, CoreConfig, DiskRoom, DiskSpace, Effects, FeatureLevel, SlotId, UpgradeConsent,
-    WallMillis,
+    CoreAddr, CoreConfig, Database, DiskRoom, DiskSpace, Effects, FeatureLevel, SlotId,
+    UpgradeConsent, WallMillis,
 };
 
 /// Flushed keys dropped by one turn: about a hundred microseconds of it.
@@ -78,6 +78,10 @@ pub(super) struct Context {
     pub(super) has_notifications: bool,
     /// See [`crate::Core::set_frozen`].
     pub(super) is_frozen: bool,
+    /// No command of a client begins, see `cluster::split`.
+    pub(super) is_paused_for_split: bool,
+    /// The writes of clients since their last report: on the plain port, and in all.
+    pub(super) writes: [u64; 2],
     pub(super) hold_policy: Policy,
     pub(super) memory_reports: MemoryReports,
     /// The next batch of the log.
@@ -235,6 +239,13 @@ impl Context {
     pub(super) const fn memory_bytes(&self) -> u64 {
         let buckets = self.groups.totals().memory + self.tally.arriving_bytes;
         (buckets + self.drops.bytes() + self.cache.bytes()) as u64
+    }
+
+    /// Whether the database in which a command begins has all its keys in one group.
+    #[inline]
+    pub(super) fn is_on_one_group(&self, command: &Command) -> bool {
+        let has_one = |database| self.config.map.only_group_of(database).is_some();
+        has_one(Database::FIRST) || command.view().colocated_database().is_some_and(has_one)
     }
 
     /// Whether the keys of a command are in several buckets.

@@ -66,6 +66,10 @@ impl Core {
         if mode == Drain::All && !self.ctx.state.is_empty() {
             self.write_state(&mut batch);
         }
+        if mode == Drain::All && self.splits_now() {
+            self.apply_split();
+            self.write_state(&mut batch);
+        }
         self.ctx.newest_segment = batch.newest_segment;
         if mem::take(&mut self.blocking.has_kept_promise) {
             self.blocking.all_back_at = self.ctx.counters.commands + effects.replies.len() as u64;
@@ -109,6 +113,7 @@ impl Core {
             || self.controller.is_due()
             || (mode == Drain::All && (!self.ctx.state.is_empty() || self.absent.has_unwritten()))
             || self.ctx.groups.need_turns(mode)
+            || (mode == Drain::All && self.splits_now())
     }
 
     /// Whether nobody waits for the entries of the next batch. A driver may then postpone it for

@@ -36,6 +36,7 @@ mod requests;
 mod rounds;
 pub(crate) mod space;
 mod stalls;
+mod start;
 mod stats;
 mod status;
 mod tick;
@@ -52,7 +53,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use ahash::RandomState;
-use coracle_raft::{BatchSeq, GroupId, NodeId, Raft, Ready};
+use coracle_raft::{BatchSeq, GroupId, NodeId, Ready};
 
 use crate::api::peer::PeerMessage;
 use crate::api::stats::CoreStats;
@@ -64,13 +65,13 @@ use crate::core::cluster::gossip::Gossip;
 use crate::core::cluster::moves::Moves;
 use crate::core::cluster::replica_admission::ReplicaAdmission;
 use crate::core::cluster::replicas::Absent;
+use crate::core::cluster::split::state::Split;
 use crate::core::context::{Context, Memos};
 use crate::core::coordinator::Coordinator;
 use crate::core::delays::Delays;
 use crate::core::eager::state::Eager;
 use crate::core::eager::withheld::Withheld;
 use crate::core::events::{Feeds, Source};
-use crate::core::groups::Groups;
 use crate::core::holds::Holds;
 use crate::core::leaders::leadership::Leaderships;
 use crate::core::leaders::time;
@@ -98,6 +99,7 @@ use crate::core::rounds::lease::Promises;
 use crate::core::rounds::read_rounds::ReadRounds;
 use crate::core::space::disk_space;
 use crate::core::stalls::Stalls;
+use crate::core::start::Replicas;
 use crate::events::EventList;
 use crate::group::Group;
 use crate::group::polls::HeldPolls;
@@ -106,7 +108,6 @@ use crate::group::turn::{Tally, ValueWait};
 use crate::recovery::Recovery;
 use crate::request::{Origin, Outbox};
 use crate::snapshot::pace::SnapshotPace;
-use crate::snapshot::state_queue::StateQueue;
 use crate::store::DropQueue;
 use crate::values::cache::Cache;
 use crate::{ClientId, CoreAddr, CoreConfig, DiskRoom, DiskSpace, Input};
@@ -138,6 +139,7 @@ pub struct Core {
     commit_marks: leaders::voters::CommitMarks,
     replica_admission: ReplicaAdmission,
     absent: Absent,
+    split: Split,
     checkpoints: Checkpoints,
     gc: Gc,
     rebuild: maintenance::rebuild::Rebuild,
@@ -168,24 +170,14 @@ struct Scratch {
 impl Core {
     /// A core in the state that was recovered from its log. Panics if `config` does not pass
     /// [`CoreConfig::validate`].
-    pub fn new(config: CoreConfig, mut recovery: Recovery) -> Self {
+    pub fn new(mut config: CoreConfig, mut recovery: Recovery) -> Self {
         if let Err(error) = config.validate() {
             panic!("{error}");
         }
-        let damaged = recovery.damaged();
-        let (addr, seed, count) = (config.addr, config.seed, config.map.group_count() + 1);
+        let (addr, seed, count) = (config.addr, config.seed, config.map.shard_count() + 1);
         let hasher = RandomState::with_seeds(seed, 0x5EED, seed.rotate_left(32), 7);
-        let (mut groups, mut absent, mut state) =
-            (Groups::new(count), Absent::default(), StateQueue::default());
-        for id in config.map.groups_for(addr) {
-            if let Some(absence) = recovery.absence(id) {
-                absent.insert(id, absence);
-                continue;
-            }
-            let (log, found) = recovery.take(id, damaged.contains_key(&id), &hasher);
-            state.keep_base(id, log.base, &log.membership);
-            groups.insert(Group::new(id, Raft::new(config.raft(id), log), found, hasher.clone()));
-        }
+        let Replicas { groups, absent, state, split, checkpoints_owed } =
+            Replicas::new(&mut config, &mut recovery, &hasher);
         let divergences = groups.iter().filter_map(Group::remembered).collect();
         let (replay, mut delays) = (Replay::new(&groups), Delays::default());
         delays.own.is_replaying = replay.is_long(&groups);
@@ -199,6 +191,8 @@ impl Core {
             short_of_space_at: None,
             is_disk_nearly_full: false,
             is_frozen: false,
+            is_paused_for_split: false,
+            writes: [0; 2],
             fallen_behind: Default::default(),
             consent: Default::default(),
             has_stalled: false,
@@ -252,7 +246,8 @@ impl Core {
             commit_marks: Default::default(),
             replica_admission: ReplicaAdmission::default(),
             absent,
-            checkpoints: Checkpoints::new(&recovery),
+            split,
+            checkpoints: Checkpoints::new(&recovery, checkpoints_owed),
             gc: Gc::default(),
             rebuild: Default::default(),
             replay,
@@ -383,10 +378,16 @@ impl Core {
     pub fn checkpoint_step(&mut self, bytes_budget: usize) -> usize {
         // A file without a deleted replica must not be finished before the log says that it is
         // gone.
-        if self.absent.has_unwritten() {
+        if self.absent.has_unwritten() || self.split.is_repeated {
             return 0;
         }
         self.checkpoints.step(&mut self.ctx, bytes_budget)
+    }
+
+    /// Whether checkpoints should be written soon: until two hold the groups of a split, a start
+    /// has to repeat that, and the whole group cannot leave this core.
+    pub const fn owes_checkpoint(&self) -> bool {
+        self.checkpoints.owed > 0
     }
 
     /// Drops what has not begun for this client.

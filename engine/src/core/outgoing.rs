@@ -27,6 +27,7 @@ pub(super) struct Rare {
     pub(super) rebuilt: usize,
     pub(super) policy_decision: Option<String>,
     pub(super) has_failover_news: bool,
+    pub(super) has_split: bool,
     pub(super) documents: Vec<(Document, StoredDocument)>,
 }
 
@@ -127,6 +128,7 @@ impl Outgoing {
             effects.rebuilt += rare.rebuilt;
             effects.policy_decision = rare.policy_decision.or(effects.policy_decision.take());
             effects.has_failover_news |= rare.has_failover_news;
+            effects.has_split |= rare.has_split;
             effects.documents.append(&mut rare.documents);
         }
     }

@@ -53,7 +53,7 @@ impl PeerTable {
         let others = config.map.cores().filter(|&other| other != config.addr);
         links.extend(others.map(|other| (other, Link::default())));
         // The shards and the controller.
-        let hints = vec![LeaderHint::default(); config.map.group_count() as usize + 1];
+        let hints = vec![LeaderHint::default(); config.map.shard_count() as usize + 1];
         Self { links, hints, answering: Vec::new() }
     }
 
@@ -151,6 +151,11 @@ impl PeerTable {
     #[inline]
     pub(super) fn hint(&self, group: GroupId) -> &LeaderHint {
         &self.hints[group.get() as usize]
+    }
+
+    /// A group that begins now has not lacked a leader for long.
+    pub(super) fn note_birth(&mut self, group: GroupId, now: u64) {
+        self.hints[group.get() as usize].told_at = now;
     }
 
     /// `None` if the cluster has no such group.

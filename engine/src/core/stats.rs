@@ -74,7 +74,8 @@ impl Core {
             sum.groups += 1;
             sum.leaders += leads;
             sum.leaderless += u64::from(leader.is_none());
-            sum.placed += u64::from(leader == Some(ctx.config.map.preferred_leader(group.id)));
+            sum.placed +=
+                u64::from(leader.is_some_and(|it| ctx.config.map.is_placed(group.id, it)));
             sum.keys += keys;
             sum.keys_led += leads * keys;
             let has_tables = group.store.totals().tables > 0;

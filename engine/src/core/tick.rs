@@ -97,6 +97,8 @@ impl Core {
         self.expire_forwards();
         self.tick_spanning_reads();
         self.tick_coordinator();
+        self.tick_split();
+        self.leaderships.demand.tick(&mut self.ctx);
         self.tick_controller();
         self.tick_documents();
         for task in self.rebuild.tick(&mut self.ctx) {

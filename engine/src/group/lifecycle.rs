@@ -1,11 +1,12 @@
 //! Creation, membership queries, replacement and shutdown of a replica while its core runs.
 
 use ahash::RandomState;
-use coracle_raft::{GroupId, LogPosition, NodeId, Progress};
+use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId, Progress};
 
 use crate::ClusterMap;
 use crate::group::apply::HELD_BY_SNAPSHOT;
 use crate::group::backlog::entry_locations::EntryLocations;
+use crate::group::split::Whole;
 use crate::group::turn::Tally;
 use crate::group::{Group, GroupState};
 use crate::request::Outbox;
@@ -25,6 +26,8 @@ impl GroupState {
             has_remains: false,
             consistency: ConsistencyState::default(),
             skipped: SortedSet::new(),
+            whole: (map.is_whole() && id != map.controller())
+                .then_some(Whole::filled_to(Some(LogIndex::ZERO))),
         }
     }
 }

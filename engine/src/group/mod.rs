@@ -20,16 +20,14 @@ pub(crate) mod proposals;
 pub(crate) mod reads;
 pub(crate) mod signal_queue;
 pub(crate) mod snapshots;
+pub(crate) mod split;
 mod status;
 pub(crate) mod sweeps;
 pub(crate) mod time;
 pub(crate) mod turn;
 pub(crate) mod visits;
 
-use std::cell::Cell;
-
 use ahash::RandomState;
-use coracle_control::ShardLoad;
 use coracle_raft::{
     Drain, Entry, EntryKind, GroupId, HardState, LogIndex, LogPosition, ProposeError, Raft, Record,
     Role, Term,
@@ -50,6 +48,7 @@ use crate::group::proposals::Proposals;
 use crate::group::reads::WaitingReads;
 use crate::group::snapshots::receiver::SnapshotReceiver;
 use crate::group::snapshots::sender::SnapshotSender;
+use crate::group::split::Whole;
 use crate::group::sweeps::Sweeps;
 use crate::group::time::LogTime;
 use crate::group::turn::{OpenBatch, Tally, Turn};
@@ -74,6 +73,7 @@ pub(crate) struct GroupState {
     pub(crate) consistency: ConsistencyState,
     /// See `blocked::skipped_writes`.
     pub(crate) skipped: SortedSet<LogIndex>,
+    pub(crate) whole: Option<Whole>,
 }
 
 /// One group's replica on this core.
@@ -82,8 +82,7 @@ pub(crate) struct Group {
     pub(crate) raft: Raft,
     pub(crate) store: Store,
     visits: Visits,
-    /// In a cell, because some reads only borrow the group.
-    load: Cell<ShardLoad>,
+    whole: Option<Whole>,
 
     // A write passes these in order.
     proposals: Proposals,
@@ -110,7 +109,7 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(id: GroupId, mut raft: Raft, state: GroupState, hasher: RandomState) -> Self {
-        let GroupState { store, consistency, skipped, .. } = state;
+        let GroupState { store, consistency, skipped, whole, .. } = state;
         let applied = raft.applied_index();
         let applied_term = raft.term_of(applied);
         if !skipped.is_empty() {
@@ -123,9 +122,10 @@ impl Group {
             true => Files::Void { has_remains: state.has_remains },
             false => Files::Own { first_checkpoint: 0 },
         };
+        let filling = Whole::filled_to(None);
         Self {
+            whole: whole.map(|whole| if raft.remembers() { whole } else { filling }),
             visits: Visits::default(),
-            load: Cell::default(),
             proposals: Proposals::new(
                 applied_term.map(|term| LogPosition { term, index: applied }),
             ),
@@ -305,6 +305,7 @@ impl Group {
         let (group, ready) = (self.id, &mut *turn.ready);
         if let Some(hard_state) = ready.hard_state.take() {
             self.visits.join_batch(group, turn.log);
+            self.note_filling(hard_state);
             // The old files stay until the replica knows its term: if a majority is lost, they may
             // be all that is left.
             if hard_state != HardState::FORGOTTEN

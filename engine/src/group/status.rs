@@ -117,19 +117,16 @@ impl Group {
 
     /// The work that this replica has done, for `ctl top` and `ctl balance`.
     pub(crate) const fn load(&self) -> ShardLoad {
-        self.load.get()
+        self.visits.load()
     }
 
     pub(crate) fn count_script_time(&self, usec: u64) {
-        let mut load = self.load.get();
-        load.script_us += usec;
-        self.load.set(load);
+        self.visits.count(|load| load.script_us += usec);
     }
 
     #[inline]
     pub(crate) fn count_reads(&self, reads: u64, elements: u64) {
-        let mut load = self.load.get();
-        (load.reads, load.elements) = (load.reads + reads, load.elements + elements);
-        self.load.set(load);
+        self.visits
+            .count(|it| (it.reads, it.elements) = (it.reads + reads, it.elements + elements));
     }
 }

@@ -1,5 +1,8 @@
 //! What a core has seen of a group at its visits.
 
+use std::cell::Cell;
+
+use coracle_control::ShardLoad;
 use coracle_raft::{BatchSeq, GroupId, NodeId, Term};
 
 use crate::group::turn::OpenBatch;
@@ -31,9 +34,22 @@ pub(super) struct Visits {
     led: Option<Term>,
     /// The last tick at which it led.
     led_at: Option<u64>,
+    /// The work that they have found. In a cell, because some reads only borrow the group.
+    load: Cell<ShardLoad>,
 }
 
 impl Visits {
+    pub(super) const fn load(&self) -> ShardLoad {
+        self.load.get()
+    }
+
+    #[inline]
+    pub(super) fn count(&self, add: impl FnOnce(&mut ShardLoad)) {
+        let mut load = self.load.get();
+        add(&mut load);
+        self.load.set(load);
+    }
+
     pub(super) const fn is_dirty(&self) -> bool {
         self.dirty
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Configuration, FeatureLevel, Founders, Node, Role};
+use coracle_control::{Configuration, FeatureLevel, Founders, Grouping, Node, Role};
 use coracle_raft::{GroupId, Membership, NodeId};
 
 use crate::{BucketId, CoreAddr, CoreId, Database, SlotId};
@@ -25,11 +25,15 @@ pub struct NodeInfo {
 
 /// The layout of a cluster.
 ///
-/// Bucket `b` belongs to group `b * group_count / bucket_count`, so a group's slots are contiguous,
-/// and group `g` lives on core `g % n` of a node with `n` cores. That never changes. The nodes of
-/// a group can: [`ClusterMap::new`] spreads the groups over the founders, and [`ClusterMap::of`]
-/// follows a configuration. The first of them that is to lead is the preferred leader of the group.
-/// The controller is the group after the last shard, and counts only where that is said.
+/// Bucket `b` belongs to shard `b * shard_count / bucket_count`, so a shard's slots are contiguous,
+/// and shard `s` lives on core `s % n` of a node with `n` cores. That never changes. Each shard is
+/// the group of its number, unless the layout is *whole*: then the shards of each core are the
+/// group of the first of them.
+///
+/// The nodes of a group can change: [`ClusterMap::new`] spreads the groups over the founders, and
+/// [`ClusterMap::of`] follows a configuration. The first of them that is to lead is the preferred
+/// leader of the group. The controller is the group after the last shard, and counts only where
+/// that is said.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterMap {
     nodes: Vec<NodeInfo>,
@@ -37,7 +41,13 @@ pub struct ClusterMap {
     leaders: Vec<NodeId>,
     core_count: u16,
     bucket_count: u16,
+    shard_count: u32,
+    /// That of the cores while the layout is whole, and else that of the shards.
     group_count: u32,
+    /// The group of each bucket, and of the controller's.
+    groups: Arc<[u16]>,
+    /// The first start had whole groups.
+    was_founded_whole: bool,
     /// The nodes that are to hold each group, the controller included.
     replicas: Vec<Vec<NodeId>>,
     founders: Founders,
@@ -83,7 +93,7 @@ impl ClusterMap {
         mut nodes: Vec<NodeInfo>,
         core_count: u16,
         bucket_count: u16,
-        group_count: u32,
+        shard_count: u32,
     ) -> Result<Self, MapError> {
         let range = |what, value: u64, min: u64, max: u64| {
             if (min..=max).contains(&value) {
@@ -95,7 +105,7 @@ impl ClusterMap {
         range("the number of nodes", nodes.len() as u64, 1, 1024)?;
         range("the number of cores", u64::from(core_count), 1, 256)?;
         range("the number of shards", u64::from(bucket_count), 1, 16384)?;
-        range("the number of groups", u64::from(group_count), 1, u64::from(bucket_count))?;
+        range("the number of groups", u64::from(shard_count), 1, u64::from(bucket_count))?;
         nodes.sort_by_key(|node| node.id);
         if let Some(pair) = nodes.windows(2).find(|pair| pair[0].id == pair[1].id) {
             return Err(MapError::DuplicateNode(pair[0].id));
@@ -105,14 +115,37 @@ impl ClusterMap {
             leaders: Vec::new(),
             core_count,
             bucket_count,
-            group_count,
+            shard_count,
+            group_count: shard_count,
+            groups: Arc::default(),
+            was_founded_whole: false,
             replicas: Vec::new(),
             founders: Founders::default(),
             roles: Vec::new(),
             configuration: Arc::default(),
             leaving: Vec::new(),
         };
-        unplaced.with_roles(&[])
+        unplaced.grouped(false).with_roles(&[])
+    }
+
+    /// The layout of a first start with whole groups, if its founders and counts allow that.
+    #[must_use]
+    pub fn founded_whole(mut self) -> Self {
+        assert_eq!(self.number(), 0, "a configuration has its own grouping");
+        self.was_founded_whole =
+            self.founders.are_one_set() && u32::from(self.core_count) < self.shard_count;
+        self.grouped(true)
+    }
+
+    /// The same layout before the split, or after it. A core goes by its own log, which may be
+    /// ahead of the configuration or behind it.
+    #[must_use]
+    pub fn grouped(mut self, is_whole: bool) -> Self {
+        let is_whole = is_whole && self.was_founded_whole;
+        self.group_count = if is_whole { self.core_count.into() } else { self.shard_count };
+        let groups = (0..self.bucket_count).map(|it| self.shard_of(it) % self.group_count);
+        self.groups = groups.chain([self.shard_count]).map(|it| it as u16).collect();
+        self
     }
 
     /// The layout of a configuration, which must be valid and not the empty one.
@@ -125,24 +158,31 @@ impl ClusterMap {
             core_port: node.core_port,
             peer_port: node.peer_port,
         };
+        let is_whole = configuration.grouping.has_whole_groups();
         let shards = (0..).zip(&configuration.leaders).map(|(shard, &leader)| {
+            let pinned = is_whole.then(|| configuration.pinned_leaders_of(shard).pop_first());
+            let leader = pinned.flatten().unwrap_or(leader);
             let mut nodes = node_ids(configuration.replicas(shard));
             let first = nodes.partition_point(|node| node.get() < leader);
             nodes.rotate_left(first);
             nodes
         });
-        Self {
+        let ungrouped = Self {
             nodes: configuration.nodes.iter().map(info).collect(),
             leaders: Vec::new(),
             core_count: configuration.cores,
             bucket_count: configuration.buckets,
-            group_count: configuration.shards.len() as u32,
+            shard_count: configuration.shards.len() as u32,
+            group_count: 0,
+            groups: Arc::default(),
+            was_founded_whole: configuration.grouping != Grouping::Founded,
             replicas: shards.chain([node_ids(&configuration.controllers)]).collect(),
             founders: configuration.founders.clone(),
             roles: Vec::new(),
             leaving: configuration.leaving().map(NodeId::new).collect(),
             configuration,
-        }
+        };
+        ungrouped.grouped(is_whole)
     }
 
     /// Gives founders their roles and zones; those not named may do everything. Panics unless this
@@ -160,7 +200,7 @@ impl ClusterMap {
             return Err(MapError::OnlyRole(roles[0].1));
         }
         self.replicas =
-            (0..=self.group_count).map(|id| self.first_members(GroupId::new(id))).collect();
+            (0..=self.shard_count).map(|id| self.first_members(GroupId::new(id))).collect();
         Ok(self)
     }
 
@@ -181,9 +221,51 @@ impl ClusterMap {
     }
 
     /// The feature level that the cluster works at. That is [`FeatureLevel::OLDEST`] at least, also
-    /// before a configuration says so.
+    /// before a configuration says so, and no earlier release has known whole groups.
     pub fn level(&self) -> FeatureLevel {
-        self.configuration.level.max(FeatureLevel::OLDEST)
+        let least = if self.was_founded_whole { FeatureLevel::V8 } else { FeatureLevel::OLDEST };
+        self.configuration.level.max(least)
+    }
+
+    /// Whether the shards of each core are one group.
+    pub const fn is_whole(&self) -> bool {
+        self.group_count < self.shard_count
+    }
+
+    /// Whether the first start had whole groups.
+    pub const fn was_founded_whole(&self) -> bool {
+        self.was_founded_whole
+    }
+
+    /// What the configuration says about the groups, or will.
+    pub fn grouping(&self) -> Grouping {
+        let is_first = self.was_founded_whole && self.number() == 0;
+        if is_first { Grouping::Whole } else { self.configuration.grouping }
+    }
+
+    /// The whole group that a core can hold, or could before the split.
+    pub(crate) fn parent_on(&self, at: CoreAddr) -> Option<GroupId> {
+        let can_hold = self.was_founded_whole && self.core_count_of(at.node) == self.core_count;
+        can_hold.then(|| GroupId::new(at.core.0.into()))
+    }
+
+    /// The group that a shard has had its log from, if that is another.
+    pub fn parent_of(&self, shard: GroupId) -> Option<GroupId> {
+        let parent = GroupId::new(shard.get() % u32::from(self.core_count));
+        (self.was_founded_whole && parent != shard && shard < self.controller()).then_some(parent)
+    }
+
+    /// Whether a group of a layout that is not whole has a bucket, or had it before the split.
+    pub(crate) fn may_have_had(&self, group: GroupId, bucket: BucketId) -> bool {
+        let shard = (bucket.0 <= self.bucket_count).then(|| self.group_of(bucket));
+        shard.is_some_and(|shard| shard == group || self.parent_of(shard) == Some(group))
+    }
+
+    /// The groups that the split of a whole group makes.
+    pub fn children_of(&self, parent: GroupId) -> impl Iterator<Item = GroupId> + use<> {
+        let has_any = self.was_founded_whole && parent.get() < self.core_count.into();
+        let shards = parent.get()..if has_any { self.shard_count } else { 0 };
+        shards.step_by(self.core_count.into()).skip(1).map(GroupId::new)
     }
 
     /// Its configuration; the empty one for the layout of the first start.
@@ -206,7 +288,7 @@ impl ClusterMap {
 
     /// The group that stores the configurations.
     pub const fn controller(&self) -> GroupId {
-        GroupId::new(self.group_count)
+        GroupId::new(self.shard_count)
     }
 
     pub(crate) fn first_membership(&self, group: GroupId) -> Membership {
@@ -220,7 +302,9 @@ impl ClusterMap {
     /// The layout of the first start as configuration 1.
     pub(crate) fn first_configuration(&self) -> Configuration {
         let nodes = self.nodes.iter().map(|node| (node.id.get(), self.founder(node))).collect();
-        Configuration::first(nodes, self.core_count, self.bucket_count, self.group_count)
+        let first =
+            Configuration::first(nodes, self.core_count, self.bucket_count, self.shard_count);
+        Configuration { grouping: self.grouping(), ..first }
     }
 
     fn founder(&self, node: &NodeInfo) -> Node {
@@ -239,10 +323,11 @@ impl ClusterMap {
         Ok(self)
     }
 
-    /// Whether another layout has the same numbers of buckets, groups and cores of founders.
+    /// Whether another layout has the same numbers of buckets, shards and cores of founders, and
+    /// was founded alike.
     pub fn has_counts_of(&self, other: &Self) -> bool {
-        let counts = |map: &Self| (map.core_count, map.bucket_count, map.group_count);
-        counts(self) == counts(other)
+        let counts = |map: &Self| (map.core_count, map.bucket_count, map.shard_count);
+        counts(self) == counts(other) && self.was_founded_whole == other.was_founded_whole
     }
 
     /// All nodes, in ascending order of their ids.
@@ -276,6 +361,11 @@ impl ClusterMap {
         self.bucket_count
     }
 
+    /// Shards of the cluster: its groups once it has split.
+    pub const fn shard_count(&self) -> u32 {
+        self.shard_count
+    }
+
     /// Groups of the cluster.
     pub const fn group_count(&self) -> u32 {
         self.group_count
@@ -286,22 +376,39 @@ impl ClusterMap {
         slot.bucket(self.bucket_count)
     }
 
+    const fn shard_of(&self, bucket: u16) -> u32 {
+        bucket as u32 * self.shard_count / self.bucket_count as u32
+    }
+
+    /// The shard of a stored key.
+    pub(crate) fn shard_of_key(&self, key: &[u8]) -> u32 {
+        self.shard_of(self.bucket_of(SlotId::of_key(key)).0)
+    }
+
     /// The group that owns a bucket.
-    pub const fn group_of(&self, bucket: BucketId) -> GroupId {
-        GroupId::new((bucket.0 as u64 * self.group_count as u64 / self.bucket_count as u64) as u32)
+    #[inline]
+    pub fn group_of(&self, bucket: BucketId) -> GroupId {
+        GroupId::new(self.groups[usize::from(bucket.0)].into())
     }
 
     /// The group that owns a slot.
-    pub const fn group_of_slot(&self, slot: SlotId) -> GroupId {
+    #[inline]
+    pub fn group_of_slot(&self, slot: SlotId) -> GroupId {
         self.group_of(self.bucket_of(slot))
     }
 
-    /// The buckets of a group or of the controller.
-    pub(crate) fn buckets_of(&self, group: GroupId) -> Range<u16> {
-        // The first bucket with `bucket * group_count / bucket_count >= group`.
+    /// The buckets of a group or of the controller, in ascending order.
+    pub(crate) fn buckets_of(&self, group: GroupId) -> impl Iterator<Item = u16> + use<'_> {
+        let is_parent = self.is_whole() && group.get() < self.group_count;
+        let others = self.children_of(group).filter(move |_| is_parent);
+        std::iter::once(group).chain(others).flat_map(|shard| self.buckets_of_shard(shard.get()))
+    }
+
+    fn buckets_of_shard(&self, shard: u32) -> Range<u16> {
+        // The first bucket with `bucket * shard_count / bucket_count >= shard`.
         let start =
-            |group: u32| (group * u32::from(self.bucket_count)).div_ceil(self.group_count) as u16;
-        start(group.get())..start(group.get() + 1).min(self.bucket_count + 1)
+            |shard: u32| (shard * u32::from(self.bucket_count)).div_ceil(self.shard_count) as u16;
+        start(shard)..start(shard + 1).min(self.bucket_count + 1)
     }
 
     /// The bucket of a key of a group or of the controller.
@@ -313,16 +420,34 @@ impl ClusterMap {
         })
     }
 
-    /// The slots of a group. Panics if there is no such group.
-    pub fn slots_of(&self, group: GroupId) -> Range<u16> {
-        assert!(group.get() < self.group_count, "group {} of {}", group.get(), self.group_count);
+    /// The *spans* in ascending order: the longest ranges of slots with one group each. A span is
+    /// named by its first shard, so each group names its own first one. Only the whole groups of
+    /// several cores have more.
+    pub fn spans(&self) -> impl Iterator<Item = GroupId> + use<> {
+        (0..if self.group_count == 1 { 1 } else { self.shard_count }).map(GroupId::new)
+    }
+
+    /// The [span](Self::spans) with a slot.
+    pub fn span_of(&self, slot: SlotId) -> GroupId {
+        GroupId::new(if self.group_count == 1 { 0 } else { self.shard_of(self.bucket_of(slot).0) })
+    }
+
+    /// The group of a [span](Self::spans), or of any other shard.
+    pub const fn group_of_span(&self, span: GroupId) -> GroupId {
+        GroupId::new(span.get() % self.group_count)
+    }
+
+    /// The slots of a [span](Self::spans). Panics if there is no such shard.
+    pub fn slots_of(&self, span: GroupId) -> Range<u16> {
+        assert!(span.get() < self.shard_count, "shard {} of {}", span.get(), self.shard_count);
         let start = |bucket: u16| {
             let slot = (u32::from(bucket) * u32::from(crate::SLOT_COUNT))
                 .div_ceil(self.bucket_count.into());
             u16::try_from(slot).expect("at most 16384")
         };
-        let buckets = self.buckets_of(group);
-        start(buckets.start)..start(buckets.end)
+        let buckets = self.buckets_of_shard(span.get());
+        let end = if self.group_count == 1 { self.bucket_count } else { buckets.end };
+        start(buckets.start)..start(end)
     }
 
     /// The slot by which a shard is addressed.
@@ -330,26 +455,35 @@ impl ClusterMap {
         SlotId::new(self.slots_of(group).start).expect("every shard has a slot")
     }
 
-    /// The group that owns a stored key. The name in a colocated database is hashed only if that is
-    /// split.
+    /// The group that owns a stored key. Its name is hashed only if its database has several.
     #[inline]
     pub(crate) fn group_of_key(&self, key: &[u8]) -> GroupId {
-        let database = Database::of_key(key);
-        let is_whole = database.is_colocated() && self.keeps_databases_whole();
-        let first = SlotId::new(database.slots().start).filter(|_| is_whole);
-        self.group_of_slot(first.unwrap_or_else(|| SlotId::of_key(key)))
+        let only = self.only_group_of(Database::of_key(key));
+        only.unwrap_or_else(|| self.group_of_slot(SlotId::of_key(key)))
     }
 
-    /// Whether the counts are such as the usual ones, with which no colocated database is split.
-    const fn keeps_databases_whole(&self) -> bool {
-        let buckets = self.bucket_count as u32;
-        buckets.is_power_of_two() && self.group_count.is_power_of_two() && self.group_count <= 64
+    /// The group with all keys of a database, if one has them.
+    #[inline]
+    pub fn only_group_of(&self, database: Database) -> Option<GroupId> {
+        if self.group_count == 1 {
+            return Some(GroupId::new(0));
+        }
+        let (first, last) = database.is_colocated().then(|| self.shards_of(database))?;
+        (first == last).then(|| self.group_of_span(GroupId::new(first)))
+    }
+
+    /// The first and the last shard that can have keys of a database.
+    fn shards_of(&self, database: Database) -> (u32, u32) {
+        let shard = |slot| self.shard_of(self.bucket_of(SlotId::new(slot).expect("in range")).0);
+        (shard(database.slots().start), shard(database.slots().end - 1))
     }
 
     /// The groups that can have keys of a database, in ascending order.
     pub fn groups_of_database(&self, database: Database) -> impl Iterator<Item = GroupId> + use<> {
-        let group = |slot| self.group_of_slot(SlotId::new(slot).expect("it is a database's")).get();
-        (group(database.slots().start)..=group(database.slots().end - 1)).map(GroupId::new)
+        let ((first, last), count) = (self.shards_of(database), self.group_count);
+        let has_keys = move |group: &u32| (group + count - first % count) % count <= last - first;
+        let groups = if self.is_whole() { 0..=count - 1 } else { first..=last };
+        groups.filter(has_keys).map(GroupId::new)
     }
 
     /// The core that hosts a group on a node, or would if the node had a replica.
@@ -375,6 +509,19 @@ impl ClusterMap {
         self.replicas(group).find(is_to_lead).or_else(first).expect("a group has replicas")
     }
 
+    /// Whether a group is led where the clients are, and not by its preferred leader.
+    pub fn follows_clients(&self, group: GroupId) -> bool {
+        self.is_whole()
+            && group != self.controller()
+            && self.leaders.is_empty()
+            && self.configuration.pinned_leaders_of(group.get()).is_empty()
+    }
+
+    /// Whether a node is the one that should lead a group, as far as the layout says.
+    pub fn is_placed(&self, group: GroupId, leader: NodeId) -> bool {
+        self.preferred_leader(group) == leader || self.follows_clients(group)
+    }
+
     /// The nodes that are to hold a group or the controller.
     pub fn replicas(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         self.replicas[group.get() as usize].iter().copied()
@@ -383,7 +530,9 @@ impl ClusterMap {
     /// Every group that a core can hold, the controller included.
     pub fn groups_for(&self, at: CoreAddr) -> impl Iterator<Item = GroupId> + use<> {
         let count = self.core_count_of(at.node).into();
-        (u32::from(at.core.0)..=self.group_count).step_by(count).map(GroupId::new)
+        let (group_count, controller) = (self.group_count, self.shard_count);
+        let all = (u32::from(at.core.0)..=controller).step_by(count);
+        all.filter(move |&it| it < group_count || it == controller).map(GroupId::new)
     }
 
     /// The groups that are to be on one core.
@@ -427,6 +576,37 @@ mod tests {
         assert_eq!(leaders(5, &[1]), [1, 2, 3, 1, 1, 1], "groups 1 and 2 are not on node 1");
         let unknown = map_of(3, 1, 16, 6).with_leaders(vec![NodeId::new(4)]);
         assert_eq!(unknown, Err(MapError::UnknownLeader(NodeId::new(4))));
+    }
+
+    /// Whole groups have the buckets that their cores have after the split.
+    #[test]
+    fn a_split_leaves_each_bucket_on_its_core() {
+        for (cores, buckets, shards) in [(1, 1024, 64), (2, 16, 8), (3, 1000, 64), (5, 10, 6)] {
+            let whole = map_of(3, cores, buckets, shards).founded_whole();
+            let (split, node) = (whole.clone().grouped(false), NodeId::new(1));
+            assert_eq!((whole.group_count(), split.group_count()), (cores.into(), shards));
+            for bucket in (0..=buckets).map(BucketId) {
+                let [before, after] = [&whole, &split].map(|map| map.group_of(bucket));
+                assert_eq!(whole.replica_at(before, node), split.replica_at(after, node));
+                assert_eq!(split.parent_of(after).unwrap_or(after), before);
+                assert_eq!(whole.buckets_of(before).filter(|&it| it == bucket.0).count(), 1);
+            }
+            let slots =
+                whole.spans().flat_map(|span| whole.slots_of(span).map(move |it| (it, span)));
+            for (number, (slot, span)) in (0..).zip(slots) {
+                let slot = SlotId::new(slot).filter(|it| it.get() == number).unwrap();
+                assert_eq!(whole.span_of(slot), span);
+                assert_eq!(whole.group_of_slot(slot), whole.group_of_span(span));
+            }
+            for database in Database::every() {
+                let group = |slot| whole.group_of_slot(SlotId::new(slot).unwrap());
+                let groups = std::collections::BTreeSet::from_iter(database.slots().map(group));
+                assert!(whole.groups_of_database(database).eq(groups.iter().copied()));
+                let only = whole.only_group_of(database);
+                assert_eq!(only, groups.first().copied().filter(|_| groups.len() == 1));
+            }
+        }
+        assert!(!map_of(4, 1, 16, 8).founded_whole().is_whole(), "more nodes than replicas");
     }
 
     /// Slots of groups are those of their buckets, for even and odd counts.

@@ -44,6 +44,8 @@ pub(super) struct GroupRecovery {
     pub(super) entry_locations: EntryLocations,
     pub(super) consistency: ConsistencyState,
     pub(super) skipped: SortedSet<LogIndex>,
+    /// The entry at which it has founded other groups.
+    pub(super) split_at: Option<LogPosition>,
 }
 
 /// The recovered state of one bucket.
@@ -57,6 +59,10 @@ pub(super) struct Found {
 
 impl GroupRecovery {
     pub(super) fn new(id: GroupId, map: &ClusterMap) -> Self {
+        Self::with_members(map.first_membership(id))
+    }
+
+    fn with_members(base_membership: Membership) -> Self {
         Self {
             hard_state: HardState::default(),
             incarnation: Incarnation::ZERO,
@@ -64,7 +70,7 @@ impl GroupRecovery {
             had_log: false,
             has_state: false,
             base: LogPosition::default(),
-            base_membership: map.first_membership(id),
+            base_membership,
             runs: Vec::new(),
             last: LogIndex::ZERO,
             tail: VecDeque::new(),
@@ -77,7 +83,24 @@ impl GroupRecovery {
             entry_locations: EntryLocations::default(),
             consistency: ConsistencyState::default(),
             skipped: SortedSet::new(),
+            split_at: None,
         }
+    }
+
+    /// A copy of what it knows about its entries up to `last`.
+    pub(super) fn up_to(&self, last: LogIndex) -> Self {
+        let mut copy = Self {
+            base: self.base,
+            runs: self.runs.clone(),
+            memberships: self.memberships.clone(),
+            entry_locations: self.entry_locations.clone(),
+            hard_state: self.hard_state,
+            last: self.last,
+            split_at: self.split_at,
+            ..Self::with_members(self.base_membership.clone())
+        };
+        copy.truncate(last.min(self.last).next());
+        copy
     }
 
     /// Takes note of an entry. Returns whether it is one that counts.
@@ -122,12 +145,11 @@ impl GroupRecovery {
         }
     }
 
-    /// The reason why the records contradict each other, if they do. The log goes up to the segment
-    /// `last`.
+    /// The reason why the records contradict each other, if they do. It needs snapshots of
+    /// `buckets`, and the log goes up to the segment `last`.
     pub(super) fn contradiction(
         &self,
-        id: GroupId,
-        map: &ClusterMap,
+        buckets: impl IntoIterator<Item = BucketId>,
         me: NodeId,
         last: u64,
     ) -> Option<String> {
@@ -141,9 +163,8 @@ impl GroupRecovery {
         if base == LogIndex::ZERO {
             return None;
         }
-        let missing = map.buckets_of(id).find(|&bucket| {
-            self.buckets.get(&BucketId(bucket)).is_none_or(|it| it.bucket.base.index < base)
-        })?;
+        let is_missing = |it: &_| self.buckets.get(it).is_none_or(|it| it.bucket.base.index < base);
+        let BucketId(missing) = buckets.into_iter().find(is_missing)?;
         Some(format!("bucket {missing} has no snapshot at or after {base}"))
     }
 
@@ -212,7 +233,7 @@ impl GroupRecovery {
     /// its base could not bring up a follower that it needs to commit anything (nobody may send a
     /// snapshot of what it has not applied yet).
     pub(super) fn commit(&self) -> LogIndex {
-        let taken = self.buckets.values().map(|found| found.bucket.base);
+        let taken = self.buckets.values().map(|found| found.bucket.base).chain(self.split_at);
         let ours = taken.filter(|at| self.term_of(at.index) == Some(at.term));
         ours.map(|at| at.index).max().unwrap_or_default()
     }
@@ -322,7 +343,7 @@ impl GroupRecovery {
         self.has_state = true;
         match Piece::parse(bytes) {
             Ok(Piece::Begin(begin)) => {
-                let ours = map.buckets_of(id).contains(&begin.bucket.0);
+                let ours = map.may_have_had(id, begin.bucket);
                 if self.has_better(begin.bucket, begin.at) {
                     // It would take as much memory again as the newer one, only to be dropped.
                     self.builder.remove(&begin.bucket);
@@ -373,6 +394,10 @@ impl GroupRecovery {
             },
             Ok(Piece::Skipped(index)) => {
                 self.skipped.insert(index);
+                true
+            }
+            Ok(Piece::Split(at)) => {
+                self.split_at = Some(at);
                 true
             }
             Ok(Piece::Standing(consistency)) => {

@@ -5,16 +5,18 @@ mod incarnation;
 pub mod inspect;
 mod reserved_keys;
 pub mod salvage;
+pub(crate) mod split;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use ahash::RandomState;
 use coracle_raft::{
-    GroupId, HardState, Incarnation, LogLocation, LogPosition, Record, Recovered, Term,
+    GroupId, HardState, Incarnation, LogIndex, LogLocation, LogPosition, Record, Recovered, Term,
 };
 
 pub use self::reserved_keys::ReservedKeys;
 use crate::group::GroupState;
+use crate::group::split::Whole;
 use crate::planted::{Bug, planted};
 use crate::recovery::group::{Found, GroupRecovery};
 use crate::snapshot::section;
@@ -45,6 +47,7 @@ pub(crate) enum Absence {
 /// Collects checkpoints and then the records of one core's log, in their order, for
 /// [`crate::Core::new`].
 pub struct Recovery {
+    /// Never whole, because only the records tell whether the core has split.
     map: ClusterMap,
     addr: CoreAddr,
     groups: SortedMap<GroupId, GroupRecovery>,
@@ -98,7 +101,7 @@ impl Recovery {
         let tail_bytes_max = (TAIL_BYTES_TOTAL / count).max(TAIL_BYTES_MIN);
         let hasher = RandomState::with_seeds(1, 2, 3, 4);
         Self {
-            map,
+            map: map.grouped(false),
             addr,
             groups: SortedMap::new(),
             damaged: BTreeMap::new(),
@@ -127,9 +130,11 @@ impl Recovery {
 
     fn read_section(&mut self, file: u64, bytes: &[u8], progress: &dyn Fn()) -> Option<()> {
         let About { group: id, bucket, at, clock, values_from } = section::about(bytes).ok()?;
-        if !self.hosts(id) || !self.map.buckets_of(id).contains(&bucket.0) {
+        if !self.hosts(id) || !self.map.may_have_had(id, bucket) {
             return None;
         }
+        // It would take as much memory again as the newer one.
+        let is_superseded = self.map.group_of(bucket) != id && self.is_with_child(bucket);
         let snapshot = BucketSnapshot { index: at.index, received: None };
         let newer = self.groups.get_mut(&id).and_then(|group| {
             group.had_log |= at.term > Term::default();
@@ -137,7 +142,7 @@ impl Recovery {
         });
         if let Some(newer) = newer {
             (newer.snapshots.older, newer.older_file) = (snapshot, Some(file));
-        } else {
+        } else if !is_superseded {
             let mut content = Bucket::new(bucket, &self.map, self.hasher.clone());
             section::decode(bytes, &mut content, progress).ok()?;
             (content.base, content.base_clock) = (at, clock);
@@ -192,12 +197,21 @@ impl Recovery {
     /// Why a group gets no replica at the start; `None` if it gets one.
     pub(crate) fn absence(&self, id: GroupId) -> Option<Absence> {
         let (is_marked, can_move) = (self.damaged.contains_key(&id), self.map.number() > 0);
-        let is_founder = self.map.first_membership(id).has(self.addr.node);
+        let is_in_doubt = is_marked || self.is_replacement;
+        if self.is_unborn(id) {
+            return Some(if is_in_doubt {
+                Absence::InDoubt
+            } else {
+                Absence::Since(Term::default())
+            });
+        }
+        // Only the split founds the other groups of a core. An empty replica has missed that.
+        let is_founder =
+            self.map.first_membership(id).has(self.addr.node) && self.map.parent_of(id).is_none();
         if let Some(found) = self.groups.get(&id).filter(|it| is_founder || !it.is_blank()) {
             let is_removed = can_move && !is_marked && found.is_tombstone();
             return is_removed.then_some(Absence::Since(found.hard_state.term));
         }
-        let is_in_doubt = is_marked || self.is_replacement;
         if is_founder {
             (id == self.map.controller() && !can_move).then_some(Absence::Unfounded { is_in_doubt })
         } else if is_in_doubt {
@@ -358,9 +372,9 @@ impl Recovery {
     /// from other replicas, and uses nothing of what is left of them here.
     pub fn damaged(&self) -> BTreeMap<GroupId, String> {
         let mut damaged = self.damaged.clone();
-        let last_segment = self.last_segment.max(self.newest_segment);
+        let is_whole = self.starts_whole();
         for (&id, group) in self.groups.iter() {
-            if let Some(why) = group.contradiction(id, &self.map, self.addr.node, last_segment) {
+            if let Some(why) = self.contradiction(id, group, is_whole) {
                 damaged.entry(id).or_insert(why);
             }
         }
@@ -368,11 +382,16 @@ impl Recovery {
         damaged
     }
 
-    /// Takes the recovered state of one group, or its initial state. Nothing is used of one that
-    /// `is_damaged`.
+    fn contradiction(&self, id: GroupId, group: &GroupRecovery, is_whole: bool) -> Option<String> {
+        let last_segment = self.last_segment.max(self.newest_segment);
+        group.contradiction(self.needed_buckets(id, is_whole), self.addr.node, last_segment)
+    }
+
+    /// Takes the recovered state of one group of `map`, or its initial state. Nothing is used of
+    /// one that `is_damaged`.
     pub(crate) fn take(
         &mut self,
-        id: GroupId,
+        (id, map): (GroupId, &ClusterMap),
         is_damaged: bool,
         hasher: &RandomState,
     ) -> (Recovered, GroupState) {
@@ -388,7 +407,11 @@ impl Recovery {
         let found = found.filter(|_| !has_forgotten);
         let mut group = found.unwrap_or_else(|| GroupRecovery::new(id, &self.map));
         group.drop_doubtful_sections();
-        let mut store = Store::new(id, &self.map, hasher);
+        let mut store = Store::new(id, map, hasher);
+        group.buckets.retain(|&bucket, _| store.index_of(bucket).is_some());
+        let filled_to = Some(group.filled_to.unwrap_or(LogIndex::ZERO));
+        let whole = (map.is_whole() && id < map.controller() && map.parent_of(id).is_none())
+            .then_some(Whole::filled_to(filled_to));
         if group.buckets.len() == store.buckets().len() {
             let oldest = group.buckets.values().min_by_key(|found| found.bucket.base.index);
             store.set_clock(oldest.map_or_else(Default::default, |found| found.bucket.base_clock));
@@ -425,6 +448,7 @@ impl Recovery {
                 has_remains,
                 consistency,
                 skipped: group.skipped,
+                whole,
             },
         )
     }

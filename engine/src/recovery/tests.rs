@@ -27,7 +27,8 @@ fn recover(records: impl IntoIterator<Item = Record>) -> Recovered {
     let mut recovery = Recovery::new(map_of(1, 1, 1, 1), addr(1, 0));
     let location = |n: usize| LogLocation::new(1, n as u64 * 8);
     records.into_iter().enumerate().for_each(|(n, record)| recovery.record(location(n), record));
-    recovery.take(GroupId::new(0), false, &RandomState::with_seeds(1, 2, 3, 4)).0
+    let map = recovery.map.clone();
+    recovery.take((GroupId::new(0), &map), false, &RandomState::with_seeds(1, 2, 3, 4)).0
 }
 
 fn runs(recovered: &Recovered) -> Vec<(u64, u64)> {
@@ -185,7 +186,8 @@ fn lost_entries_keep_their_positions() {
         }
         assert_eq!((recovery.damaged().len(), recovery.ignored()), (0, 0), "{log:?}");
         let hasher = RandomState::with_seeds(1, 2, 3, 4);
-        let (recovered, state) = recovery.take(group, false, &hasher);
+        let map = recovery.map.clone();
+        let (recovered, state) = recovery.take((group, &map), false, &hasher);
         assert_eq!(runs(&recovered), *want, "{log:?}");
         assert_eq!(recovered.last, LogIndex::new(*last), "{log:?}");
         let kept: Vec<_> = recovered.tail.iter().map(|entry| entry.index.get()).collect();

@@ -16,7 +16,9 @@ use crate::command::transaction_id::TransactionId;
 use crate::command::{Access, Command};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKind;
-use crate::{BucketId, ClientId, CoreAddr, Document, ReadMode, Reply, Token, Via, WallMillis};
+use crate::{
+    BucketId, ClientId, CoreAddr, Document, ReadMode, Reply, SlotId, Token, Via, WallMillis,
+};
 
 /// In place of a batch: no unsynced entry is shown or followed.
 pub(crate) const DURABLE: BatchSeq = BatchSeq::new(0);
@@ -69,7 +71,7 @@ pub(crate) enum Origin {
     /// This core, which has a piece of a staged transaction finished in a group that it leads.
     Piece { group: GroupId, txn_id: TransactionId },
     /// This core, which asks what has become of its forwarded write with this number.
-    Resolution { number: u64 },
+    Resolution { number: u64, slot: SlotId },
 }
 
 impl Origin {

@@ -37,6 +37,7 @@ const TABLES: u8 = 7;
 /// A begin comes after this kind and the sender's feature level, u16.
 const WITH_LEVEL: u8 = 8;
 const SKIPPED: u8 = 9;
+const SPLIT: u8 = 10;
 
 /// More than the tables of one bucket can have.
 const TABLES_BYTES_MAX: usize = 256 << 20;
@@ -86,6 +87,8 @@ pub(crate) enum Piece<'a> {
     Standing(ConsistencyState),
     /// No part of a snapshot: this replica has skipped the write at this index.
     Skipped(LogIndex),
+    /// No part of a snapshot: this replica has handed buckets to new groups at this entry.
+    Split(LogPosition),
 }
 
 impl<'a> Piece<'a> {
@@ -138,6 +141,7 @@ impl<'a> Piece<'a> {
                 let base = position(bytes)?;
                 return Some(Self::Base { base, membership: rest });
             }
+            SPLIT => Self::Split(position(bytes)?),
             SKIPPED => Self::Skipped(LogIndex::new(take_u64(bytes)?)),
             STANDING => {
                 let standing = Standing::from_code(*bytes.split_off_first()?)?;
@@ -197,6 +201,11 @@ pub(crate) fn encode_standing(ConsistencyState { standing, index }: ConsistencyS
 /// Encodes the index of a write that was skipped.
 pub(crate) fn encode_skipped(index: LogIndex) -> Payload {
     checksummed(&[&[SKIPPED][..], &index.get().to_le_bytes()].concat())
+}
+
+/// Encodes the entry at which a replica has split.
+pub(crate) fn encode_split(LogPosition { term, index }: LogPosition) -> Payload {
+    checksummed(&[&[SPLIT][..], &term.get().to_le_bytes(), &index.get().to_le_bytes()].concat())
 }
 
 /// The head of a piece with items or tables, or of an end, with room for `capacity` bytes in all.
@@ -582,7 +591,7 @@ mod tests {
                 Piece::End { digest, .. } => {
                     return builder.ok_or(Malformed)?.finish(digest, &mut DropQueue::default());
                 }
-                Piece::Base { .. } | Piece::Standing(_) | Piece::Skipped(_) => {
+                Piece::Base { .. } | Piece::Standing(_) | Piece::Split(_) | Piece::Skipped(_) => {
                     return Err(Malformed);
                 }
             }

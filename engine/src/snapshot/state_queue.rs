@@ -4,7 +4,8 @@
 use std::collections::VecDeque;
 
 use coracle_raft::{
-    BatchSeq, GroupId, LogIndex, LogLocation, LogPosition, Membership, NodeId, Payload, Record,
+    BatchSeq, GroupId, HardState, LogIndex, LogLocation, LogPosition, Membership, NodeId, Payload,
+    Record,
 };
 
 use crate::BucketId;
@@ -164,6 +165,17 @@ impl StateQueue {
         if self.keep_base(group, base, members) {
             self.marks.push(Mark::Base { group });
         }
+    }
+
+    /// Writes the first records of a group whose log begins after `base`.
+    pub(crate) fn push_birth(
+        &mut self,
+        group: GroupId,
+        (base, members): (LogPosition, &Membership),
+        hard_state: HardState,
+    ) {
+        self.push_base(group, base, members);
+        self.records.push((Record::HardState { group, hard_state }, None));
     }
 
     /// Notes a base that the log has or gets. Returns whether its record must be kept.

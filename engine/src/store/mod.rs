@@ -76,6 +76,8 @@ pub(crate) struct Store {
     buckets: Vec<Bucket>,
     bucket_count: u16,
     first_bucket: u16,
+    /// The index of each bucket from the first on, if there are gaps between them.
+    indexes: Option<Box<[u16]>>,
     clock: LogClock,
     /// Sums over the buckets.
     totals: Totals,
@@ -89,22 +91,51 @@ pub(crate) struct Store {
 impl Store {
     /// An empty store of the buckets that `map` gives to `group`.
     pub(crate) fn new(group: GroupId, map: &ClusterMap, hasher: &RandomState) -> Self {
-        let ids: Vec<BucketId> = map.buckets_of(group).map(BucketId).collect();
-        let first_bucket = ids.first().map_or(0, |id| id.0);
-        let buckets = ids.into_iter().map(|id| Bucket::new(id, map, hasher.clone())).collect();
-        let bucket_count = map.bucket_count();
-        let (clock, totals) = (LogClock::default(), Totals::default());
+        let buckets =
+            map.buckets_of(group).map(|id| Bucket::new(BucketId(id), map, hasher.clone()));
+        Self::of(buckets.collect(), map.bucket_count(), LogClock::default())
+    }
+
+    /// A store of these buckets, which are in ascending order.
+    pub(crate) fn of(buckets: Vec<Bucket>, bucket_count: u16, clock: LogClock) -> Self {
+        let [first, last] = [buckets.first(), buckets.last()].map(|it| it.map_or(0, |it| it.id.0));
+        let index_of = |id| buckets.binary_search_by_key(&id, |it| it.id.0).map(|it| it as u16);
+        let indexes = (usize::from(last - first) >= buckets.len())
+            .then(|| (first..=last).map(|id| index_of(id).unwrap_or(u16::MAX)).collect());
+        let mut totals = Totals::default();
+        buckets.iter().for_each(|it| totals.exchange(&Totals::default(), it.totals()));
         let (garbage, has_finished, told_times) = Default::default();
         Self {
             buckets,
             bucket_count,
-            first_bucket,
+            first_bucket: first,
+            indexes,
             clock,
             totals,
             garbage,
             has_finished,
             told_times,
         }
+    }
+
+    /// Takes the buckets of another store in place of its own, which it returns.
+    pub(crate) fn exchange_buckets(&mut self, other: Self) -> Vec<Bucket> {
+        std::mem::replace(self, Self { clock: self.clock, ..other }).buckets
+    }
+
+    /// Takes out the buckets that `leaves` selects.
+    pub(crate) fn split_off(
+        &mut self,
+        leaves: impl Fn(BucketId) -> bool,
+        drops: &mut DropQueue,
+    ) -> Vec<Bucket> {
+        self.forget_finished();
+        self.hand_over_garbage(drops);
+        let (gone, kept) =
+            std::mem::take(&mut self.buckets).into_iter().partition(|it| leaves(it.id));
+        let told_times = std::mem::take(&mut self.told_times);
+        *self = Self { told_times, ..Self::of(kept, self.bucket_count, self.clock) };
+        gone
     }
 
     /// The log clock after the last applied entry.
@@ -131,13 +162,16 @@ impl Store {
             // The controller has one bucket, wherever its keys hash to.
             return Some(0);
         }
-        let bucket_index = slot.bucket(self.bucket_count).0.checked_sub(self.first_bucket)?;
-        Some(usize::from(bucket_index)).filter(|&bucket_index| bucket_index < self.buckets.len())
+        self.index_of(slot.bucket(self.bucket_count))
     }
 
     /// The index of a bucket in [`Store::buckets`].
+    #[inline]
     pub(crate) fn index_of(&self, bucket: BucketId) -> Option<usize> {
-        let bucket_index = usize::from(bucket.0.checked_sub(self.first_bucket)?);
+        let mut bucket_index = usize::from(bucket.0.checked_sub(self.first_bucket)?);
+        if let Some(indexes) = &self.indexes {
+            bucket_index = usize::from(*indexes.get(bucket_index)?);
+        }
         (bucket_index < self.buckets.len()).then_some(bucket_index)
     }
 

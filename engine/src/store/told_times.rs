@@ -11,7 +11,7 @@ const SLOTS: usize = 256;
 const AHEAD_US_MAX: u64 = 1_000_000;
 
 /// Empty until a script that has called `TIME` commits.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ToldTimes(Vec<Slot>);
 
 #[derive(Clone, Copy, Debug, Default)]

@@ -37,7 +37,7 @@ pub(super) fn cut_around(
     let marks = round(cluster, &cut.marks(pause_ms));
     between(cluster);
     let seals = round(cluster, &cut.seals(&marks));
-    Cut::views(&marks, &seals).map_err(|(lost, ends)| {
+    cut.views(&marks, &seals).map_err(|(lost, ends)| {
         round(cluster, &ends);
         lost
     })

@@ -87,6 +87,7 @@ mod shared_batches;
 mod shortcuts;
 mod sibling_reads;
 mod space;
+mod split;
 mod split_strings;
 mod staged;
 mod stalls;
@@ -107,6 +108,7 @@ mod views;
 mod wait;
 mod wait_order;
 mod watches;
+mod whole;
 
 /// The first fresh seed, if `cargo xtask soak` runs the tests.
 fn soak_seed() -> Option<u64> {

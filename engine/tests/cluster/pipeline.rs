@@ -140,10 +140,10 @@ fn what_goes_to_another_node_goes_together() {
     for &(texts, count) in cases {
         assert_eq!(begun(ReadMode::Leader, texts), count, "{texts:?}");
     }
-    let reads = ["GET k"; 200];
+    let reads = ["GET k"; 1100];
     assert_eq!(begun(ReadMode::AnyReplica, &reads), 1, "it reads here");
-    assert_eq!(begun(ReadMode::Leader, &reads), 128);
-    let long = format!("SET k {}", "x".repeat(100 << 10));
+    assert_eq!(begun(ReadMode::Leader, &reads), 1024);
+    let long = format!("SET k {}", "x".repeat(400 << 10));
     assert_eq!(begun(ReadMode::Leader, &[&*long; 3]), 2);
 }
 

@@ -365,6 +365,29 @@ fn leader_execution_finds_planted_bugs() {
     ]);
 }
 
+#[test]
+fn the_split_finds_planted_bugs() {
+    use crate::split::*;
+    let early = a_core_takes_no_message_for_a_group_before_its_split;
+    let repeated = a_start_repeats_the_split_until_checkpoints_hold_the_new_groups;
+    let refilled = a_replica_that_was_filled_after_the_split_founds_no_groups;
+    let read = a_read_that_has_waited_for_the_split_goes_to_its_new_group;
+    let leaves = the_whole_group_leaves_a_node_only_when_checkpoints_hold_the_others;
+    let once = crate::whole::a_pipeline_over_many_buckets_is_executed_once_when_its_leader_dies;
+    check(&[
+        (Bug::WholeCoreCreatesChild, early as fn(), "begun before its split"),
+        (Bug::RepeatedSplitForgets, repeated, "lost"),
+        (Bug::RefilledReplicaSplits, refilled, "votes twice"),
+        (Bug::SplitKeepsReads, read, "without its bucket"),
+        (Bug::WriteFollowsSplit, a_write_that_comes_behind_the_split_goes_to_its_new_group, "lost"),
+        (Bug::WholeReplicaTakesShard, a_whole_replica_installs_no_snapshot_of_one_shard, "stale"),
+        (Bug::WholeGroupMovesOn, a_cluster_that_grows_splits_before_anything_moves, "are copied"),
+        (Bug::GroupingUnchecked, a_core_that_has_not_split_gets_no_answer_for_one_shard, "partial"),
+        (Bug::SplitLogReleased, leaves, "has no snapshot"),
+        (Bug::BatchResolvedInOneBucket, once, "untrue"),
+    ]);
+}
+
 /// Those that the simulator finds rarely or never.
 #[test]
 fn transactions_find_planted_bugs() {

@@ -309,7 +309,8 @@ mod tests {
             let bytes = vec![7; len];
             let payload = Payload::new(bytes.as_slice(), coracle_crc::crc32c(&bytes));
             let (at, slot) = (WallMillis(1), SlotId::of_key(b"key"));
-            let forward = Forward { id: 1, at, slot, access: Access::Write, payload };
+            let forward =
+                Forward { id: 1, at, slot, access: Access::Write, is_whole: false, payload };
             let message = PeerMessage::Forward(forward);
             let mut frame = FrameBuf::new();
             encode(std::slice::from_ref(&message), &mut frame).expect("it is not too long");

@@ -31,6 +31,10 @@ pub struct Hello {
     pub incarnations: StartHistory,
 }
 
+/// Added to the shards of a layout with whole groups. A release without those sees another number,
+/// and refuses the link.
+const WHOLE: u32 = 1 << 31;
+
 /// The first answer to a [`Hello`]: the core that was dialled identifies itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Greeting {
@@ -116,7 +120,7 @@ pub fn encode_layout(layout: &Layout, frame: &mut FrameBuf) {
         hosts: layout.nodes.iter().flat_map(|node| node.host.bytes()).collect(),
         cores: layout.cores,
         shards: layout.shards,
-        groups: layout.groups,
+        groups: layout.groups | if layout.is_whole { WHOLE } else { 0 },
         replicas: layout.replicas,
     };
     let header = to_rkyv(&wire);
@@ -254,7 +258,8 @@ pub(super) fn read_layout(wire: &ArchivedLayoutV2) -> Result<Layout, FrameError>
     Ok(Layout {
         cores: wire.cores.to_native(),
         shards: wire.shards.to_native(),
-        groups: wire.groups.to_native(),
+        groups: wire.groups.to_native() & !WHOLE,
+        is_whole: wire.groups.to_native() & WHOLE != 0,
         replicas: wire.replicas.to_native(),
         nodes,
     })

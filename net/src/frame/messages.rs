@@ -344,5 +344,8 @@ fn forward_row(forward: &Forward) -> ForwardV1 {
     if forward.access == Access::Write {
         flags |= forward_flag::WRITE;
     }
+    if forward.is_whole {
+        flags |= forward_flag::WHOLE;
+    }
     ForwardV1 { id: forward.id, at: forward.at.0, slot: u32::from(forward.slot.get()), flags }
 }

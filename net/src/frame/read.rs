@@ -151,6 +151,7 @@ impl<P: Iterator<Item = Payload>> Reader<'_, P> {
             at: WallMillis(row.at),
             slot,
             access: if write { Access::Write } else { Access::Read },
+            is_whole: row.flags & forward_flag::WHOLE != 0,
             payload: self.payload()?,
         })
     }

@@ -252,7 +252,9 @@ pub(crate) struct ForwardV1 {
 /// Bits of [`ForwardV1::flags`].
 pub(crate) mod forward_flag {
     pub(crate) const WRITE: u32 = 1;
-    pub(crate) const ALL: u32 = WRITE;
+    /// From feature level 8 on.
+    pub(crate) const WHOLE: u32 = 2;
+    pub(crate) const ALL: u32 = WRITE | WHOLE;
 }
 
 /// Bits of [`ForwardV1::flags`] in an answer.

@@ -54,6 +54,7 @@ fn append(prev: u64, payloads: &[&[u8]]) -> PeerMessage {
 
 fn forward(id: u64, access: Access, bytes: &[u8]) -> PeerMessage {
     PeerMessage::Forward(Forward {
+        is_whole: false,
         id,
         at: WallMillis(1_700_000_000_000),
         slot: SlotId::of_key(b"key"),
@@ -350,7 +351,8 @@ fn checksums_of_payloads_are_taken_from_their_creator() {
     assert_eq!(arrived, messages);
     let forged = Payload::new(b"command".to_vec(), 1234);
     let (at, slot) = (WallMillis(0), SlotId::of_key(b"k"));
-    let forward = Forward { id: 1, at, slot, access: Access::Write, payload: forged };
+    let forward =
+        Forward { is_whole: false, id: 1, at, slot, access: Access::Write, payload: forged };
     let error = decode_error(&encoded(&[PeerMessage::Forward(forward)]));
     let got = coracle_crc::crc32c(b"command");
     assert_eq!(error, FrameError::BadChecksum { what: "payload", got, expected: 1234 });
@@ -758,7 +760,14 @@ fn arb_message() -> impl Strategy<Value = PeerMessage> {
     let access = prop_oneof![Just(Access::Read), Just(Access::Write)];
     let forward = (any::<u64>(), any::<u64>(), slot, access, arb_payload()).prop_map(
         |(id, at, slot, access, payload)| {
-            PeerMessage::Forward(Forward { id, at: WallMillis(at), slot, access, payload })
+            PeerMessage::Forward(Forward {
+                is_whole: id.is_multiple_of(2),
+                id,
+                at: WallMillis(at),
+                slot,
+                access,
+                payload,
+            })
         },
     );
     let answer = prop_oneof![
@@ -968,7 +977,7 @@ mod sealed {
 
         let slot = u32::from(SlotId::of_key(b"key").get());
         let forwards = [forward(1, Access::Write, b"x")];
-        let error = forge(&forwards, &u32s(&[slot, 1]), &u32s(&[slot, 2]));
+        let error = forge(&forwards, &u32s(&[slot, 1]), &u32s(&[slot, 4]));
         assert_eq!(error, FrameError::BadHeader("unknown flag of a forward"));
         for bad in [16385, 65536, u32::MAX] {
             let error = forge(&forwards, &u32s(&[slot, 1]), &u32s(&[bad, 1]));

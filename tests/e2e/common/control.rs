@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use coracle_control::{Change, Configuration, CoreReport};
+use coracle_control::{Change, Configuration, CoreReport, Grouping};
 use coracle_dial::configuration::without_starts;
 use coracle_engine::Reply;
 
@@ -109,7 +109,8 @@ impl Cluster {
                     && report.replicas.iter().all(|&shard| members(shard).contains(&report.node))
             };
             if wanted.leaving().count() == 0
-                && (0..=controller).all(is_placed)
+                && wanted.grouping != Grouping::Splitting
+                && (0..wanted.group_count()).chain([controller]).all(is_placed)
                 && reports.iter().all(is_tidy)
             {
                 return wanted;

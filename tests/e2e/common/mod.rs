@@ -57,10 +57,16 @@ pub struct Options {
     pub nodes: u32,
     /// Cores per node.
     pub cores: u16,
-    /// Groups.
+    /// Shards, each with a group; 0: the default, a group for each core.
     pub groups: u32,
     /// More flags of `coracle node`.
     pub flags: Vec<String>,
+}
+
+/// Whether a line of `INFO` counts all groups.
+fn has_all_groups(client: &mut Client, line: &str) -> bool {
+    let [all, counted] = ["coracle_groups", line].map(|it| client.info_line(it).ok());
+    all.is_some() && all == counted
 }
 
 impl Default for Options {
@@ -336,7 +342,10 @@ impl Cluster {
         fs::create_dir_all(&dir).expect("create the cluster's directory");
         let (reserved, ports) = reserve(options);
         let mut cluster = Self { nodes: Vec::new(), dir, options: options.clone(), reserved };
-        let mut layout = format!("--groups {} --shards 64", options.groups);
+        let mut layout = match options.groups {
+            0 => "--shards 256".to_owned(),
+            groups => format!("--groups {groups} --shards 64"),
+        };
         for (id, ports) in (1..).zip(&ports) {
             layout += &format!(" --node {}", ports.of(id));
         }
@@ -404,7 +413,6 @@ impl Cluster {
 
     /// Waits until every running node knows a leader for every group that runs.
     pub fn wait_until_ready(&mut self) {
-        let groups = self.options.groups.to_string();
         for index in 0..self.nodes.len() {
             if !self.nodes[index].is_running() {
                 continue;
@@ -414,7 +422,7 @@ impl Cluster {
                 let node = &mut self.nodes[index];
                 assert!(node.is_running(), "node {} ended:\n{}", node.id, node.log());
                 let Ok(mut client) = Client::connect(port) else { return false };
-                client.info_line("coracle_groups_with_leader").is_ok_and(|led| led == groups)
+                has_all_groups(&mut client, "coracle_groups_with_leader")
             });
         }
     }
@@ -423,11 +431,9 @@ impl Cluster {
     /// the first configuration, which brings the feature level. Not for ever: on a busy machine
     /// leaderships may always move.
     pub fn wait_until_balanced(&self) {
-        let groups = self.options.groups.to_string();
         let settled = |node: &Node| {
             let line = "coracle_groups_with_preferred_leader";
-            let led = node.client().info_line(line);
-            led.is_ok_and(|led| led == groups) && node.configuration().number > 0
+            has_all_groups(&mut node.client(), line) && node.configuration().number > 0
         };
         let start = Instant::now();
         while start.elapsed() < BALANCE_MAX && !self.nodes.iter().all(settled) {

@@ -2,10 +2,14 @@
 
 use std::fs::{self, File};
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
+
+use coracle_control::{Change, Grouping};
 
 use super::{can, check, command};
 use crate::common::ledger::{self, Writers};
-use crate::common::{Cluster, Options};
+use crate::common::{Cluster, Node, Options, wait_until};
 
 /// `EXT4_IOC_SHUTDOWN` without a flush: from then on writes and syncs fail, and all that was not
 /// synced is lost, as with the power. It must never reach the file system above the mount point.
@@ -22,18 +26,63 @@ impl Drop for Mount {
     }
 }
 
+/// Makes a folder with a new file system; `None` if this machine does not allow that.
+fn mount_new(test: &str, dir: &str) -> Option<Mount> {
+    fs::create_dir(dir).expect("create a folder");
+    File::create(format!("{dir}.ext4")).and_then(|it| it.set_len(1 << 30)).expect("a sparse file");
+    let lines = ["mkfs.ext4 -q @.ext4", "mount -o loop @.ext4 @"];
+    lines.iter().all(|line| can(test, &line.replace('@', dir))).then(|| Mount(dir.to_owned()))
+}
+
+/// On a copy, because the namespaces of other tests may keep the failed one mounted.
+fn mount_again(dir: &str) {
+    let copy = "cp --sparse=always @.ext4 @.copy";
+    for line in ["umount -l @", copy, "mv @.copy @.ext4", "mount -o loop @.ext4 @"] {
+        check(&mut command(&line.replace('@', dir)), 0, "");
+    }
+}
+
+/// All three nodes lose their power at once: when the split is asked for, when the first has
+/// applied it, and during the first checkpoints.
+#[test]
+fn a_split_survives_power_cuts() {
+    const TEST: &str = "a_split_survives_power_cuts";
+    for delay_ms in [None, Some(0), Some(150)] {
+        let mut cluster = Cluster::prepare(&Options { groups: 0, ..Options::default() });
+        let dir = cluster.dir().join("disk").display().to_string();
+        let Some(_mount) = mount_new(TEST, &dir) else { return };
+        for node in &mut cluster.nodes {
+            node.set("--data-dir", &format!("{dir}/{}", node.id));
+            node.start();
+        }
+        cluster.wait_until_ready();
+        cluster.wait_until_balanced();
+        let writers = Writers::start(&cluster, &Cluster::keys("k", 16));
+        (0..5).for_each(|_| writers.wait_for_writes());
+        cluster.change(&Change::Split);
+        if let Some(delay_ms) = delay_ms {
+            let has_split = |node: &Node| node.log().contains("split into shards");
+            wait_until("a node splits", || cluster.nodes.iter().any(has_split));
+            thread::sleep(Duration::from_millis(delay_ms));
+        }
+        check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
+        cluster.nodes.iter_mut().for_each(Node::kill);
+        let acknowledged = writers.finish();
+        mount_again(&dir);
+        cluster.nodes.iter_mut().for_each(Node::start);
+        cluster.wait_until_ready();
+        assert_eq!(cluster.settle().grouping, Grouping::Split);
+        ledger::check(&mut cluster, &acknowledged);
+    }
+}
+
 #[test]
 fn a_failed_sync_is_never_acknowledged() {
     const TEST: &str = "a_failed_sync_is_never_acknowledged";
     let mut cluster = Cluster::prepare(&Options::single());
     let dir = cluster.nodes[0].data_dir.display().to_string();
-    fs::create_dir(&dir).expect("create a folder");
-    File::create(format!("{dir}.ext4")).and_then(|it| it.set_len(1 << 30)).expect("a sparse file");
-    let mount = format!("mount -o loop {dir}.ext4 {dir}");
-    if !can(TEST, &format!("mkfs.ext4 -q {dir}.ext4")) || !can(TEST, &mount) {
-        return;
-    }
-    let (_mount, mut acknowledged) = (Mount(dir.clone()), ledger::Ledger::new());
+    let Some(_mount) = mount_new(TEST, &dir) else { return };
+    let mut acknowledged = ledger::Ledger::new();
     for (io, direct) in
         [("epoll", "false"), ("epoll", "true"), ("uring", "false"), ("uring", "true")]
     {
@@ -46,11 +95,7 @@ fn a_failed_sync_is_never_acknowledged() {
         check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
         assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(4), "{io}, direct: {direct}");
         acknowledged.extend(writers.finish());
-        // On a copy, because the namespaces of other tests may keep the failed one mounted.
-        for line in ["umount -l @", "cp --sparse=always @.ext4 @.copy", "mv @.copy @.ext4"] {
-            check(&mut command(&line.replace('@', &dir)), 0, "");
-        }
-        check(&mut command(&mount), 0, "");
+        mount_again(&dir);
     }
     cluster.nodes[0].start();
     cluster.wait_until_ready();

@@ -51,7 +51,7 @@ fn tools_work_through_a_published_port() {
     node.start();
     node.log_with("ready: ");
     let line = format!("ctl -u redis://s3cret@{} status --wait --timeout 30", node.endpoint());
-    check(&mut coracle(&line), 0, "1 of 1 node up, 64 shards, 0 moving, 0 unhealthy");
+    check(&mut coracle(&line), 0, "1 of 1 node up, 2 shards, 0 moving, 0 unhealthy");
 
     let cli = |flags: &str| coracle(&format!("cli -p {} {flags} echo hello", node.ports.plain));
     check(&mut cli("-a s3cret --no-auth-warning -t 9.5 -n 1 -2 -4 -e"), 0, "hello");

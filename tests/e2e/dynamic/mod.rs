@@ -15,6 +15,7 @@ mod pipelines;
 mod replicas;
 mod safety;
 mod shard_count;
+mod split;
 mod upgrade;
 mod zones;
 

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use coracle_acl::Users;
 use coracle_driver::RecoveryVisitor;
+use coracle_engine::salvage::Salvage;
 use coracle_engine::{ClusterMap, CoreAddr, CoreId, Recovery};
 use coracle_raft::Record;
 use coracle_setup::data_dir::{Offline, is_used};
@@ -41,7 +42,7 @@ impl Directories {
         }
         let newest = all.iter().map(|it| &it.map).max_by_key(|map| map.number()).cloned();
         let none = || Fatal::usage("there is nothing to read", "no directory was given", "");
-        Ok(Self { map: newest.ok_or_else(none)?, all })
+        Ok(Self { map: Salvage::layout(newest.ok_or_else(none)?), all })
     }
 
     /// The newest users that any of them has.
@@ -114,7 +115,7 @@ fn check_pair(a: &Offline, b: &Offline) -> Result<(), Fatal> {
     let both = format!("{} and {}", a.path.display(), b.path.display());
     // Clusters of one name differ in the random id of their configurations.
     let id = |dir: &Offline| (dir.map.number() > 0).then(|| dir.map.configuration().cluster_id);
-    let counts = |dir: &Offline| (dir.map.bucket_count(), dir.map.group_count());
+    let counts = |dir: &Offline| (dir.map.bucket_count(), dir.map.shard_count());
     let cause = match id(a).zip(id(b)) {
         _ if a.cluster != b.cluster => format!("they are named {} and {}", a.cluster, b.cluster),
         Some((a, b)) if a != b => format!("they have the ids {a} and {b}"),
@@ -220,7 +221,7 @@ impl Log<'_> {
         if let Some(report) = report {
             recovery.log_ends_in(report.newest_segment);
         }
-        for group in self.map.groups_for(self.addr()) {
+        for group in self.map.clone().grouped(false).groups_for(self.addr()) {
             if report.is_none_or(|it| it.is_damaged(group)) {
                 recovery.mark_damaged(group, "records of its log are lost");
             }

@@ -144,12 +144,15 @@ impl<'a> Shards<'a> {
 
     /// Opens views of all shards at one moment. A [`Reader`] keeps them until [`Self::end`].
     pub(crate) fn cut(&mut self, pause_max: Duration) -> Result<Vec<ViewHead>, Stop> {
+        if self.map.is_whole() {
+            self.map = ClusterMap::of(self.cluster.configuration()?.into());
+        }
         let (cut, pause) = (Cut::new(&self.map), self.pause.min(pause_max));
         self.size()?;
         // The writes of the other shards would wait for a resend.
         let marks = self.round(&cut.marks(pause.as_millis() as u64), Resend::Never)?;
         let seals = self.round(&cut.seals(&marks), Resend::Never)?;
-        Cut::views(&marks, &seals).or_else(|(lost, ends)| {
+        cut.views(&marks, &seals).or_else(|(lost, ends)| {
             self.pause = pause.saturating_mul(2);
             self.round(&ends, Resend::Never).and(Err(lost.into()))
         })
@@ -204,8 +207,9 @@ pub(crate) fn shard_clocks(cluster: &Cluster) -> Result<Vec<ShardClock>, Fatal> 
 }
 
 /// The first slot of each bucket, with the shards in turn: to read or restore them in this order
-/// spreads over all leaders.
+/// spreads over all leaders. Backups have their parts in it, so a split must not change it.
 pub(crate) fn bucket_order(map: &ClusterMap) -> Vec<SlotId> {
+    let map = &map.clone().grouped(false);
     let mut slots = first_slots(map);
     let first_of_shard = |slot| SlotId::new(map.slots_of(map.group_of_slot(slot)).start);
     slots.sort_by_cached_key(|&slot| {

@@ -5,6 +5,7 @@ mod common;
 mod core_counts;
 mod cores;
 mod format;
+mod grouping;
 mod plan;
 mod policy;
 mod random;

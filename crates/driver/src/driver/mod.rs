@@ -435,6 +435,7 @@ impl<D: Disk> Driver<D> {
         let log_bytes = wal.bytes_from(first) + freed.count() as u64 * wal.options().segment_bytes;
         Levels {
             is_checkpointing: core.is_checkpointing(),
+            owes_checkpoint: core.owes_checkpoint(),
             newest_bytes: config.full(self.checkpoints.newest_bytes()),
             newest_collection_bytes: config.full(core.checkpointed_collection_bytes()),
             index_bytes: config.full(core.index_bytes()),

@@ -20,7 +20,7 @@ impl Cluster {
     /// Runs until every group has a leader that every live replica follows.
     pub fn wait_for_leaders(&mut self) {
         let all = |cluster: &Self| {
-            (0..cluster.options.groups).all(|group| {
+            (0..cluster.map.group_count()).all(|group| {
                 let Some(leader) = cluster.leader(group) else { return false };
                 let id = GroupId::new(group);
                 let live = cluster.machines.values().filter_map(Machine::core);
@@ -52,13 +52,13 @@ impl Cluster {
             let is_whole = |id| {
                 live().all(|core| core.group_status(id).is_none() || core.content(id).is_some())
             };
-            let groups = || (0..cluster.options.groups).map(GroupId::new);
+            let groups = || (0..cluster.map.group_count()).map(GroupId::new);
             groups().all(is_applied) && groups().all(is_whole)
         };
         let is_settled = self.run_until(100_000, settled);
-        let all = (0..self.options.groups).map(|group| statuses(self, group));
+        let all = (0..self.map.group_count()).map(|group| statuses(self, group));
         assert!(is_settled, "replicas do not catch up: {:?}", all.collect::<Vec<_>>());
-        for group in 0..self.options.groups {
+        for group in 0..self.map.group_count() {
             let seen = statuses(self, group);
             for (status, digest) in &seen {
                 let (first, want) = &seen[0];

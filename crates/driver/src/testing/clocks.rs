@@ -74,7 +74,7 @@ impl Cluster {
 
     /// Runs until every group has log time.
     pub fn wait_for_log_time(&mut self) {
-        let groups = self.options.groups;
+        let groups = self.map.group_count();
         let all = |cluster: &Self| {
             let live = (1..=cluster.options.nodes).filter(|&node| cluster.is_up(node));
             let mut cores = live.flat_map(|node| cluster.cores_of(node).map(move |c| (node, c)));

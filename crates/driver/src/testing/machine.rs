@@ -155,7 +155,7 @@ impl Machine {
             segment_bytes,
             batch_bytes_max: segment_bytes as usize / 4,
             inflight_max: if self.has_group_commit { 1 } else { WRITES_IN_FLIGHT },
-            groups_max: map.group_count() as usize + 1,
+            groups_max: map.shard_count() as usize + 1,
             salt_seed: seed | 1,
             ..Options::default()
         };

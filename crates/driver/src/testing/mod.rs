@@ -59,6 +59,8 @@ pub struct ClusterOptions {
     pub groups: u32,
     /// Seed of everything random.
     pub seed: u64,
+    /// The cluster begins with a group for each core.
+    pub is_whole: bool,
     /// Steps a message takes. Default: 1..=3.
     pub net_steps: RangeInclusive<u64>,
     /// Steps a disk operation takes. Default: 1..=3.
@@ -82,6 +84,7 @@ impl Default for ClusterOptions {
             buckets: 16,
             groups: 4,
             seed: 1,
+            is_whole: false,
             net_steps: 1..=3,
             disk_steps: 1..=3,
             tick_steps: 10,
@@ -133,6 +136,7 @@ impl Cluster {
     /// As [`Cluster::new`], with settings of every core changed by `configure`.
     pub fn with_config(options: ClusterOptions, configure: fn(&mut CoreConfig)) -> Self {
         let map = map_of(options.nodes, options.cores, options.buckets, options.groups);
+        let map = if options.is_whole { map.founded_whole() } else { map };
 
         let mut cluster = Self {
             machines: BTreeMap::new(),
@@ -382,7 +386,7 @@ impl Cluster {
             loads: _, reads: _, scan: _, repairs: _,
             // These stay for the tests.
             stopped: _, refused: _, publications: _, script_reads: _, events: _, leaders: _,
-            policy_decision: _, has_failover_news: _,
+            policy_decision: _, has_failover_news: _, has_split: _,
         } = &mut effects;
         assert!(node_queries.is_empty(), "the scripts of tests ask no node");
         proposed.clear();

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use coracle_control::{Change, Configuration, Node};
+use coracle_control::{Change, Configuration, Grouping, Node};
 use coracle_engine::testing::addr;
 use coracle_engine::{
     ClusterMap, CoreAddr, CoreConfig, Document, Input, ReadMode, Reply, StoredDocument, Via,
@@ -82,15 +82,18 @@ impl Cluster {
     pub fn is_settled(&self) -> bool {
         let cores = self.machines.iter().filter_map(|(at, it)| Some((at, it.core()?)));
         cores.into_iter().all(|(at, core)| {
-            self.map.groups_for(*at).all(|group: GroupId| {
-                let mut desired: Vec<_> = self.map.replicas(group).collect();
-                desired.sort_unstable();
-                core.raft(group).map_or(!desired.contains(&at.node), |raft| {
-                    let (is_member, members) = (desired.contains(&at.node), raft.membership());
-                    let is_right = members.voters == desired && members.members() == desired;
-                    is_member && is_right && raft.remembers() && raft.is_membership_settled()
+            let is_grouped = self.map.grouping() != Grouping::Splitting
+                && core.config().map.is_whole() == self.map.is_whole();
+            is_grouped
+                && self.map.groups_for(*at).all(|group: GroupId| {
+                    let mut desired: Vec<_> = self.map.replicas(group).collect();
+                    desired.sort_unstable();
+                    core.raft(group).map_or(!desired.contains(&at.node), |raft| {
+                        let (is_member, members) = (desired.contains(&at.node), raft.membership());
+                        let is_right = members.voters == desired && members.members() == desired;
+                        is_member && is_right && raft.remembers() && raft.is_membership_settled()
+                    })
                 })
-            })
         })
     }
 

@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use coracle_engine::{ClusterMap, CoreAddr, Reply, SLOT_COUNT, SlotId};
+use coracle_engine::{ClusterMap, CoreAddr, Reply, SLOT_COUNT};
 use coracle_raft::{GroupId, NodeId};
 
 use super::node_view::NodeView;
@@ -29,33 +29,17 @@ struct Run {
     replicas: Vec<CoreAddr>,
 }
 
-/// First and last slot of a group. Groups own contiguous slots in ascending order.
-fn group_slots(map: &ClusterMap, group: GroupId) -> (u16, u16) {
-    let first_at_or_after = |wanted: u32| {
-        let (mut low, mut high) = (0, SLOT_COUNT);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let slot = SlotId::new(middle).expect("below SLOT_COUNT");
-            if map.group_of_slot(slot).get() < wanted {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-        low
-    };
-    (first_at_or_after(group.get()), first_at_or_after(group.get() + 1) - 1)
-}
-
 /// The owners of all slots in ascending order; neighbours with the same endpoints are merged.
 fn runs(view: &NodeView<'_>) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
-    for group in (0..view.map.group_count()).map(GroupId::new) {
+    for span in view.map.spans() {
+        let group = view.map.group_of_span(span);
         let is_known = |node: &NodeId| view.map.node(*node).is_some();
         let leader = (view.leader_of)(group).filter(is_known);
         let node = leader.unwrap_or_else(|| view.map.preferred_leader(group));
         let owner = view.map.replica_at(group, node);
-        let (first, last) = group_slots(view.map, group);
+        let slots = view.map.slots_of(span);
+        let (first, last) = (slots.start, slots.end - 1);
         let mut replicas = Vec::new();
         if view.config.values().advertise_replicas {
             let voters = (view.voters)(group).into_iter().filter(is_known);
@@ -252,7 +236,7 @@ pub(super) fn led_now(view: &NodeView<'_>, stats: &NodeStats) -> (u64, u64) {
             let is_up = |&node: &NodeId| (view.is_reachable)(view.map.replica_at(group, node));
             let leader = (view.leader_of)(group).filter(is_up);
             led += u64::from(leader.is_some());
-            placed += u64::from(leader == Some(view.map.preferred_leader(group)));
+            placed += u64::from(leader.is_some_and(|it| view.map.is_placed(group, it)));
         }
     }
     // The numbers and the groups of another core may be of different ticks.
@@ -266,26 +250,6 @@ mod tests {
 
     use super::super::tests::{Fixture, text};
     use super::*;
-
-    /// The slots of the groups are those the map gives, for odd and even splits.
-    #[test]
-    fn groups_own_the_slots_of_the_map() {
-        for flags in ["--shards 1024 --groups 8", "--shards 10 --groups 3", "--groups 1024"] {
-            let fixture = Fixture::new(flags);
-            let map = &fixture.config.map;
-            let mut next = 0;
-            for group in (0..map.group_count()).map(GroupId::new) {
-                let (first, last) = group_slots(map, group);
-                assert_eq!(first, next, "{flags} {group}");
-                for raw in [first, last] {
-                    let slot = SlotId::new(raw).expect("in range");
-                    assert_eq!(map.group_of_slot(slot), group, "{flags} slot {raw}");
-                }
-                next = last + 1;
-            }
-            assert_eq!(next, SLOT_COUNT, "{flags}");
-        }
-    }
 
     /// Every slot has an owner with and without known leaders.
     #[test]

@@ -404,6 +404,10 @@ fn cluster(w: &mut Writer<'_>) {
         w.line(&format!("coracle_uniform_{key}"), percent_encoded(&value));
     }
     w.line("coracle_last_backup_time_ms", w.stats.last_backup_ms);
+    w.line("coracle_shard_count", w.view.map.shard_count());
+    w.line("coracle_grouping", w.view.map.grouping().name());
+    w.sum("coracle_sampled_commands", |core| core.sampled_commands);
+    w.sum("coracle_sampled_cross_shard", |core| core.sampled_cross_shard);
     w.line("coracle_groups", w.view.map.group_count());
     let (led, placed) = cluster_view::led_now(w.view, &w.stats);
     w.line("coracle_groups_with_leader", led);

@@ -115,7 +115,7 @@ impl Keeper {
         if self.basis.as_ref() == Some(&basis) {
             return;
         }
-        let wanted = (0..=map.group_count()).map(|id| map.replicas(GroupId::new(id)).collect());
+        let wanted = (0..=map.shard_count()).map(|id| map.replicas(GroupId::new(id)).collect());
         let sorted = |mut members: Vec<NodeId>| {
             members.sort_unstable();
             members

@@ -55,7 +55,7 @@ impl EventLoop {
         #[rustfmt::skip]
         let Effects {
             sends, jobs, configuration, documents, has_failover_news, policy_decision, leaders,
-            divergences, refused, stopped, disconnects, node_queries, events,
+            divergences, refused, stopped, disconnects, node_queries, events, has_split,
             // For the storage.
             batch: _, released: _, deleted: _, rebuilt: _, values_from: _, checkpoint: _,
             loads: _, reads: _, scan: _, repairs: _,
@@ -80,6 +80,12 @@ impl EventLoop {
         each(documents, |(document, stored)| self.shared.document(document).offer(stored));
         if std::mem::take(has_failover_news) {
             self.shared.failover.publish(&self.core);
+        }
+        if std::mem::take(has_split) {
+            let (core, map) = (self.me.core.0, &self.core.config().map);
+            tracing::info!(target: "raft", core, shards = map.shard_count(), "split into shards");
+            self.feeds.regroup(map);
+            self.tracking.regroup(map);
         }
         if let Some(text) = policy_decision.take() {
             tracing::warn!(target: "node", "the auto policy {text}");

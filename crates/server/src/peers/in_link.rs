@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn only_versions_that_work_at_the_level_of_this_node_are_admitted() {
         let node = "--id 1 --cluster t --data-dir /d --node 1=h1:1/2/3 --node 2=h2:1/2/3";
-        let config = coracle_setup::config::test_config(node);
+        let config = coracle_setup::config::test_config(&format!("{node} --shard-count 64"));
         // The level of the configuration, that of the peer, and the advice.
         let cases = [
             (None, 6, Some("stop all nodes")),

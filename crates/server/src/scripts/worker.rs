@@ -403,7 +403,7 @@ mod tests {
 
     /// Takes a script without keys through a core and a worker, and returns its reply.
     fn eval(user: UserId, body: &str) -> Reply {
-        let configuration = Configuration::first([(1, Node::default())].into(), 1, 8, 1);
+        let configuration = Configuration::first([(1, Node::default())].into(), 1, 8, 2);
         let (map, me) = (ClusterMap::of(configuration.into()), addr(1, 0));
         let mut core = Core::new(CoreConfig::new(me, map.clone()), Recovery::new(map, me));
         let config = test_config("--id 1 --cluster t --data-dir /d --node 1=h:1/2/3");

@@ -53,7 +53,7 @@ pub(super) fn recover(
     let segment_bytes = config.values().wal_segment_size.0;
     let usual = Options { identity, segment_bytes, ..Options::default() };
     // The controller comes on top, and every shard may move here.
-    let groups_max = usual.groups_max.max(map.groups_for(me).count());
+    let groups_max = usual.groups_max.max(map.clone().grouped(false).groups_for(me).count());
     let replay_bytes = config.replay_per_core_bytes();
     let recovery_headers_max = usual.recovery_headers_max.min(replay_bytes as usize / HEADER_BYTES);
     let batch_bytes = config.memory_per_core_bytes() / BATCH_PART;
@@ -142,7 +142,7 @@ pub fn rehearse(
 /// Gives the recovery the findings about the log as a whole.
 fn complete(map: &ClusterMap, me: CoreAddr, report: &RecoveryReport, recovery: &mut Recovery) {
     recovery.log_ends_in(report.newest_segment);
-    for group in map.groups_for(me) {
+    for group in map.clone().grouped(false).groups_for(me) {
         if report.is_damaged(group) {
             recovery.mark_damaged(group, "its part of the log is damaged");
         }

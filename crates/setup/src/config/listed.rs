@@ -23,6 +23,8 @@ pub(crate) struct Listed {
     pub(super) has_spread_ports: bool,
     /// As the identity of the data directory has it, or will have it.
     pub(super) first_level: Option<FeatureLevel>,
+    /// The first start has, or had, a group for each core, if the nodes are few enough for that.
+    pub(crate) is_whole: bool,
     pub(super) cores: u16,
     /// The number of buckets, if it is set.
     pub(crate) buckets: Option<u16>,
@@ -49,7 +51,7 @@ impl Listed {
                 map.with_roles(&self.roles)?.with_leaders(self.leaders.clone())
             }
         });
-        map.map_err(|error| {
+        map.map(|map| if self.is_whole { map.founded_whole() } else { map }).map_err(|error| {
             Fatal::usage(
                 "this cluster layout is impossible",
                 error.to_string(),

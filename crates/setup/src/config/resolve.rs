@@ -76,14 +76,14 @@ impl Config {
         self.id = NodeId::new(id);
         self.listed.nodes.iter_mut().for_each(|own| own.id = self.id);
         self.listed.roles.iter_mut().for_each(|own| own.0 = self.id);
-        self.map = self.listed.first_map(self.map.bucket_count(), self.map.group_count())?;
+        self.map = self.listed.first_map(self.map.bucket_count(), self.map.shard_count())?;
         Ok(())
     }
 
     /// Takes a number of cores from the cluster, and the defaults that follow from it.
     pub(crate) fn adopt_cores(&mut self, cores: u16) -> Result<(), Fatal> {
         (self.given.core_count, self.listed.cores) = (Some(CoreCount::Number(cores)), cores);
-        self.map = self.listed.first_map(self.map.bucket_count(), self.map.group_count())?;
+        self.map = self.listed.first_map(self.map.bucket_count(), self.map.shard_count())?;
         self.values = Values::new(&self.given);
         self.cores = self.values.cores.0.clone();
         self.maxmemory_bytes = self.values.maxmemory.0;
@@ -139,6 +139,7 @@ fn listed(sources: &mut Sources, values: &Values) -> Result<Listed, Fatal> {
             .stored
             .as_ref()
             .map_or(Some(FeatureLevel::NEWEST), |it| it.first_level),
+        is_whole: sources.stored.as_ref().map_or(!sources.is_set("shard_count"), |it| it.was_whole),
         cores: values.core_count.get(),
         buckets: sources.is_set("bucket_count").then_some(values.bucket_count),
         shards: sources.is_set("shard_count").then_some(values.shard_count),

@@ -68,7 +68,8 @@ settings! { |given|
     /// How sockets and files are served; auto takes epoll where io_uring is refused
     pub(super) io: Io = Io::Auto;
     /// Number of shards, each a Raft group; fixed at the first start of the cluster
-    /// [default: that of the data directory or of the other nodes; 64 for a new cluster]
+    /// [default: that of the data directory or of the other nodes; for a new cluster one for each
+    /// core, and 64 once it has more than three nodes]
     pub(super) shard_count: u32 =
         defaults::shards(core_count.get(), given.bucket_count, given.nodes.is_some());
     /// Number of buckets, the units of checkpoints; at least as many as shards, and fixed like them

@@ -60,6 +60,9 @@ pub struct Identity {
     pub(crate) cores: u16,
     pub(crate) shards: u16,
     pub(crate) groups: u32,
+    /// The cluster began with a group for each core, and `groups` is the number after the split.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) was_whole: bool,
     pub(super) nodes: Vec<u32>,
     /// The roles of `nodes`, if they had any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -94,13 +97,14 @@ impl Identity {
     /// The identity of `node` in a cluster of this name, number and layout.
     pub fn new(cluster: &str, cluster_id: u128, node: NodeId, map: &ClusterMap) -> Self {
         Self {
-            format: format_for(FeatureLevel::OLDEST),
+            format: format_for(map.level()),
             cluster: cluster.to_owned(),
             cluster_id: format!("{cluster_id:032x}"),
             node: node.get(),
             cores: map.core_count_of(node),
             shards: map.bucket_count(),
-            groups: map.group_count(),
+            groups: map.shard_count(),
+            was_whole: map.was_founded_whole(),
             nodes: map.nodes().iter().map(|node| node.id.get()).collect(),
             founders: has_roles(map.founders()).then(|| map.founders().clone()),
             has_joined: false,
@@ -269,6 +273,10 @@ impl Identity {
                 let fix = format!("{fixed} ({setting})");
                 return differs(what, found.to_string(), now.to_string(), &fix);
             }
+        }
+        if self.was_whole != wanted.was_whole {
+            let show = |it: &Self| if it.was_whole { "whole" } else { "by shard" }.to_owned();
+            return differs("grouping", show(self), show(wanted), fixed);
         }
         if self.has_joined || wanted.has_joined {
             return Ok(());

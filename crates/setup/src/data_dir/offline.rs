@@ -82,6 +82,7 @@ impl Offline {
             ClusterMap::new(nodes.collect(), identity.cores, identity.shards, identity.groups)
                 .and_then(|map| map.with_roles(&roles))
                 .map_err(|error| damaged(error.to_string()))?;
+        let map = if identity.was_whole { map.founded_whole() } else { map };
         // Logs can be read without the configuration; `starts_files` reports its damage.
         let saved = ClusterFile::new(path).read().ok().flatten();
         let map = saved.map_or(map, |saved| ClusterMap::of(saved.into()));

@@ -185,7 +185,7 @@ fn damage_and_unknown_formats_are_refused() {
     let good = fs::read_to_string(&identity).expect("identity");
     let cases = [
         (good[..20].to_owned(), Exit::DataDamaged),
-        (good.replace("\"format\": 6", "\"format\": 9"), Exit::UnknownFormat),
+        (good.replace("\"format\": 7", "\"format\": 9"), Exit::UnknownFormat),
         ("{\"format\": 9, \"new\": true}".to_owned(), Exit::UnknownFormat),
     ];
     for (text, exit) in cases {
@@ -242,7 +242,7 @@ fn a_book_of_peers_is_kept() {
 #[test]
 fn the_format_rises_with_the_feature_level() {
     let tmp = tempfile::tempdir().expect("temp dir");
-    let config = config(tmp.path(), "");
+    let config = config(tmp.path(), "--shard-count 64");
     let identity = tmp.path().join(IDENTITY);
     let format = || {
         let json = fs::read(&identity).expect("identity");
@@ -252,7 +252,7 @@ fn the_format_rises_with_the_feature_level() {
     let node = Node { host, plain_port, core_port, peer_port, ..Node::default() };
     let (nodes, map) = ([(1, node)].into(), &config.map);
     let first =
-        Configuration::first(nodes, map.core_count(), map.bucket_count(), map.group_count());
+        Configuration::first(nodes, map.core_count(), map.bucket_count(), map.shard_count());
     let at = |level| Configuration { level, ..first.clone() };
     let file = open_dir(&config).expect("first start").cluster_file();
     assert_eq!(format(), 6);
@@ -283,7 +283,7 @@ fn the_format_rises_with_the_feature_level() {
 #[test]
 fn a_start_on_older_data_locks_earlier_releases_out_before_it_counts() {
     let tmp = tempfile::tempdir().expect("temp dir");
-    let (config, identity) = (config(tmp.path(), ""), tmp.path().join(IDENTITY));
+    let (config, identity) = (config(tmp.path(), "--groups 64"), tmp.path().join(IDENTITY));
     drop(open_dir(&config).expect("first start"));
     let text = fs::read_to_string(&identity).expect("identity");
     fs::write(&identity, text.replace("\"format\": 6", "\"format\": 1")).expect("write");

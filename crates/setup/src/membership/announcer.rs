@@ -148,7 +148,7 @@ fn check_origin(
     me: NodeId,
     starts: &StartHistory,
 ) -> Result<(), Fatal> {
-    let counts = (map.core_count(), map.bucket_count(), map.group_count() as usize);
+    let counts = (map.core_count(), map.bucket_count(), map.shard_count() as usize);
     let cause = if theirs.founders != *map.founders()
         || (theirs.cores, theirs.buckets, theirs.shards.len()) != counts
     {

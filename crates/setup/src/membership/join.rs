@@ -1,7 +1,7 @@
 //! Joining a running cluster: a node fetches its counts and configuration, and registers as a
 //! spare.
 
-use coracle_control::{Change, Configuration, Node, NodeState, Role, Start};
+use coracle_control::{Change, Configuration, Grouping, Node, NodeState, Role, Start};
 use coracle_engine::ClusterMap;
 use coracle_net::peers::StartHistory;
 use coracle_raft::NodeId;
@@ -38,9 +38,13 @@ pub(super) fn fetch(
             contact.check_joinable()?;
         }
         let followed = if joins { Some(contact.configuration()?) } else { contact.followed()? };
-        Ok((contact.info.get::<u32>("coracle_groups"), followed))
+        // Release 0.5.0 has neither of the first lines, and a group for each shard.
+        let grouping = contact.info.get::<String>("coracle_grouping");
+        let was_whole = grouping.is_some_and(|it| it != Grouping::Founded.name());
+        let shards = ["coracle_shard_count", "coracle_groups"].map(|it| contact.info.get(it));
+        Ok((shards[0].or(shards[1]).map(|shards: u32| (shards, was_whole)), followed))
     };
-    let (shards, fetched) = if joins || (replaces && lacks_count) {
+    let (theirs, fetched) = if joins || (replaces && lacks_count) {
         contacts.retry(&endpoints, ask)?
     } else {
         // Nobody answers the first node of a new cluster.
@@ -68,7 +72,8 @@ pub(super) fn fetch(
         check_cores(config, fixed, fetched)?;
     }
     let buckets = fetched.as_ref().map_or(config.map.bucket_count(), |fetched| fetched.buckets);
-    let shards = config.listed.shards.or(shards).unwrap_or(config.map.group_count());
+    let shards = config.listed.shards.or(theirs.map(|it| it.0)).unwrap_or(config.map.shard_count());
+    config.listed.is_whole = theirs.map_or(config.listed.is_whole, |it| it.1);
     config.map = config.listed.first_map(buckets, shards)?;
     // Any other node has lost its disk, or has asked a node of an earlier cluster. Whether it may
     // take part is for most of its peers to say.

@@ -78,7 +78,7 @@ impl Search {
         let founded = [
             ("cluster", config.cluster.clone()),
             ("core_count", config.map.core_count().to_string()),
-            ("shard_count", config.map.group_count().to_string()),
+            ("shard_count", config.map.shard_count().to_string()),
             ("bucket_count", config.map.bucket_count().to_string()),
         ];
         let is_set = |key: &str| match key {

@@ -36,6 +36,7 @@ impl World {
     }
 
     fn leader_of(&self, group: GroupId) -> Option<usize> {
+        let group = self.invariants.serving(group);
         let role = |node| Some(self.core_with(node, group)?.raft(group)?.role());
         self.members(group).into_iter().find(|&node| role(node) == Some(Role::Leader))
     }

@@ -62,6 +62,11 @@ impl Disk {
         self.unsure_from = None;
     }
 
+    /// The term of what it has forgotten.
+    pub(crate) fn lost_term(&self) -> Term {
+        self.lost.as_ref().map_or_else(Term::default, |lost| lost.hard_state.term)
+    }
+
     /// Notes that the replica was deleted, which is not durable yet.
     pub(crate) fn deleting(&mut self) {
         self.deleted = self.now.log.clone();

@@ -3,7 +3,7 @@
 
 use coracle_engine::CoreAddr;
 use coracle_engine::testing::Content;
-use coracle_raft::{GroupId, LogIndex, LogPosition, Membership, Message, NodeId, Term};
+use coracle_raft::{GroupId, LogIndex, LogPosition, Membership, Message, NodeId, Raft, Term};
 
 use super::digests::Digests;
 use super::disk::Disk;
@@ -36,27 +36,61 @@ pub(crate) struct Group {
     members: Members,
     /// Some replica has had a term.
     has_begun: bool,
+    /// It has come of a split.
+    is_split_off: bool,
     elections: ElectionSafety,
     entries: LogMatching,
     committed: StateMachineSafety,
     completeness: LeaderCompleteness,
-    digests: Digests,
+    /// Those of replicas that are not whole, and of those that are.
+    digests: [Digests; 2],
     /// Its replicas were made to diverge, so their contents are not compared any more.
     differs: bool,
 }
 
 impl Group {
+    /// Takes the members with which a split begins the group.
+    pub(crate) fn begin(&mut self, split: LogIndex, members: Membership) {
+        self.members.split_at(split, members);
+        (self.has_begun, self.is_split_off) = (true, true);
+    }
+
+    pub(crate) const fn is_split_off(&self) -> bool {
+        self.is_split_off
+    }
+
+    /// Checks a replica that a split has made, perhaps for the second time.
+    pub(crate) fn split_off(
+        &mut self,
+        replica_index: usize,
+        now: &Seen,
+        raft: &Raft,
+    ) -> Result<(), Violation> {
+        let Replica { disk, log, .. } = &mut self.replicas[replica_index];
+        *log = Terms::default();
+        recovered::check(disk, now, &Terms::new(raft.base(), raft.term_runs(), raft.last_index()))?;
+        hard_state::check_recovered(disk.hard_state(), now)?;
+        match disk.lost_term() {
+            lost if lost > now.term && now.last == now.base => {
+                let text = format!("a split makes it again, and its lost disk has had {lost}");
+                Err(now.broken(&hard_state::RULE, text))
+            }
+            _ => Ok(()),
+        }
+    }
+
     pub(crate) fn new(id: GroupId, nodes: impl Iterator<Item = NodeId>) -> Self {
         let mut group = Self {
             id,
             replicas: Vec::new(),
             members: Members::new(Membership::of_voters(nodes)),
             has_begun: false,
+            is_split_off: false,
             elections: ElectionSafety::default(),
             entries: LogMatching::default(),
             committed: StateMachineSafety::default(),
             completeness: LeaderCompleteness::default(),
-            digests: Digests::default(),
+            digests: Default::default(),
             differs: false,
         };
         for node in group.members.newest().members() {
@@ -167,7 +201,10 @@ impl Group {
             };
             quorum::check(before, now, &self.replicas[replica_index].log, memberships, held)?;
         }
-        self.members.check(now, memberships)?;
+        // A replica that has missed the split makes up members with which it cannot lead.
+        if !self.is_split_off || now.last.index > LogIndex::ZERO {
+            self.members.check(now, memberships)?;
+        }
         self.replicas[replica_index].tenure.check(now, &self.members)?;
         self.has_begun |= now.term > Term::default();
         if before.is_none_or(|before| before.base != now.base) {
@@ -201,8 +238,13 @@ impl Group {
         &mut self,
         at: CoreAddr,
         content: (LogIndex, Content),
+        is_whole: bool,
     ) -> Result<(), Violation> {
-        if self.differs { Ok(()) } else { self.digests.check(at, self.id, content) }
+        if self.differs {
+            Ok(())
+        } else {
+            self.digests[usize::from(is_whole)].check(at, self.id, content)
+        }
     }
 
     /// Checks a message that a replica sends.

@@ -26,6 +26,12 @@ pub(crate) struct Members {
 }
 
 impl Members {
+    /// Takes the members at the entry behind which a split begins the log.
+    pub(crate) fn split_at(&mut self, index: LogIndex, members: Membership) {
+        self.by_index.insert(index, members);
+        self.commit = index;
+    }
+
     pub(crate) fn new(first: Membership) -> Self {
         Self { by_index: [(LogIndex::ZERO, first)].into(), commit: LogIndex::ZERO }
     }

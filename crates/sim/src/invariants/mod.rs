@@ -41,7 +41,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coracle_control::Configuration;
-use coracle_engine::{ClusterMap, Core, CoreAddr, PeerMessage, Signal};
+use coracle_engine::{ClusterMap, Core, CoreAddr, CoreStats, PeerMessage, Signal};
 use coracle_raft::{GroupId, LogIndex, Membership, Message, Raft, Record};
 
 use self::bounds::{Limits, LogBytes};
@@ -73,7 +73,7 @@ impl Invariants {
     /// The checks for a new cluster with this layout.
     pub fn new(map: &ClusterMap) -> Self {
         let group = |id| Group::new(id, map.replicas(id));
-        let groups: Vec<_> = (0..=map.group_count()).map(GroupId::new).map(group).collect();
+        let groups: Vec<_> = (0..=map.shard_count()).map(GroupId::new).map(group).collect();
         let replicas = map.replicas(GroupId::new(0)).count();
         let same_groups = replicas == map.nodes().len();
         let (configurations, epochs, running, hosted, entries) = Default::default();
@@ -83,12 +83,14 @@ impl Invariants {
 
     /// Checks core `at`, which has just been recovered from its disk.
     pub fn started(&mut self, at: CoreAddr, core: &Core) -> Result<(), Violation> {
-        self.hosted.insert(at, core.config().map.groups_for(at).collect());
+        let shards = (*core.config().map).clone().grouped(false);
+        self.hosted.insert(at, shards.groups_for(at).collect());
         self.stopped(at);
-        ownership::check(&self.map, &core.config().map, at)?;
+        ownership::check(&self.map, &shards, at)?;
         for (id, raft) in core.rafts() {
             ownership::check_replica(&core.config().map, at, id)?;
             raft.check_invariants();
+            self.note_split(id, raft);
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let log = Terms::new(raft.base(), raft.term_runs(), raft.last_index());
             new_entries(&Terms::default(), raft, &mut self.entries);
@@ -125,9 +127,12 @@ impl Invariants {
             return self.started(at, core);
         }
         for id in core.config().map.groups_for(at) {
+            core.raft(id).inspect(|raft| self.note_split(id, raft));
+            let is_child = self.map.parent_of(id).is_some();
             let Some((group, replica_index)) = replica(&mut self.groups, id, at) else { continue };
             let Some(raft) = core.raft(id) else {
-                group.absent(replica_index, || core.stats().dropped_disk > 0)?;
+                let is_stuck = |it: CoreStats| it.dropped_disk + it.replicas_behind_split > 0;
+                group.absent(replica_index, || is_stuck(core.stats()))?;
                 continue;
             };
             let now = Seen::of(at, id, raft);
@@ -136,7 +141,15 @@ impl Invariants {
                 Some(_) => {}
                 None => {
                     ownership::check_replica(&core.config().map, at, id)?;
-                    group.create(replica_index, &now)?;
+                    if is_child && (raft.remembers() || raft.last_index() > LogIndex::ZERO) {
+                        group.split_off(replica_index, &now, raft)?;
+                    } else {
+                        if is_child && core.stats().replicas_behind_split > 0 {
+                            // Its buckets were in the damaged log of the whole group.
+                            group.disk(replica_index).forget();
+                        }
+                        group.create(replica_index, &now)?;
+                    }
                 }
             }
             limits.check_log((at, id), LogBytes::of(raft), || raft.unsettled_bytes())?;
@@ -145,6 +158,23 @@ impl Invariants {
             self.configurations.check_members((at, id), group.members().newest())?;
         }
         Ok(())
+    }
+
+    /// Begins the checks of all groups of a split, at the first sight of one of their replicas.
+    fn note_split(&mut self, id: GroupId, raft: &Raft) {
+        let parent = self.serving(id);
+        if parent != id && raft.last_index() > LogIndex::ZERO {
+            let first = self.groups[parent.get() as usize].members().at(raft.base().index).clone();
+            for child in self.map.children_of(parent) {
+                self.groups[child.get() as usize].begin(raft.base().index, first.clone());
+            }
+        }
+    }
+
+    /// The group that has the keys of a shard.
+    pub fn serving(&self, shard: GroupId) -> GroupId {
+        let is_split_off = self.groups.get(shard.get() as usize).is_none_or(Group::is_split_off);
+        self.map.parent_of(shard).filter(|_| !is_split_off).unwrap_or(shard)
     }
 
     /// Checks the messages that core `at` has sent. The core must have been observed since.
@@ -191,7 +221,7 @@ impl Invariants {
     /// Checks a configuration that core `at` reports as stored by the controller.
     pub fn configured(&mut self, at: CoreAddr, seen: &Arc<Configuration>) -> Result<(), Violation> {
         self.configurations.stored(at, seen)?;
-        let mut ids = (0..=self.map.group_count()).map(GroupId::new);
+        let mut ids = (0..=self.map.shard_count()).map(GroupId::new);
         ids.try_for_each(|id| self.configurations.check_members((at, id), self.membership(id)))
     }
 
@@ -207,12 +237,12 @@ impl Invariants {
 
     /// The newest committed membership of a group.
     pub fn membership(&self, id: GroupId) -> &Membership {
-        self.groups[id.get() as usize].members().newest()
+        self.groups[self.serving(id).get() as usize].members().newest()
     }
 
     /// The highest commit index of any replica of a group.
     pub fn commit(&self, id: GroupId) -> LogIndex {
-        self.groups[id.get() as usize].members().commit()
+        self.groups[self.serving(id).get() as usize].members().commit()
     }
 
     /// Number of completed moves: times a group has reached other voters that a configuration
@@ -224,7 +254,7 @@ impl Invariants {
             };
             let mut goals: Vec<_> = group.members().all().filter(is_goal).collect();
             goals.dedup_by(|a, b| a.voters == b.voters);
-            goals.len() as u64 - 1
+            (goals.len() as u64).saturating_sub(1)
         };
         (0..).zip(&self.groups).map(moves).sum()
     }
@@ -250,8 +280,10 @@ impl Invariants {
 
     /// Notes that divergence was injected into the replicas of a group.
     pub fn will_differ(&mut self, id: GroupId) {
-        if let Some(group) = self.groups.get_mut(id.get() as usize) {
-            group.will_differ();
+        let whole = self.serving(id);
+        let others = self.map.children_of(whole).filter(|&it| self.serving(it) == whole);
+        for id in Vec::from_iter(others.chain([whole])) {
+            self.groups.get_mut(id.get() as usize).map(Group::will_differ);
         }
     }
 
@@ -272,7 +304,7 @@ impl Invariants {
                 new_entries(&Terms::default(), raft, &mut self.entries);
                 group.look_again(&Seen::of(at, id, raft), &self.entries)?;
                 if let Some(content) = core.content(id) {
-                    group.content(at, content)?;
+                    group.content(at, content, core.config().map.is_whole())?;
                 }
             }
         }

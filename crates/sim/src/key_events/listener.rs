@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use coracle_engine::{Barrier, ClientId, Core, EventBatch, EventClasses, EventFilter, Token};
+use coracle_engine::{
+    Barrier, ClientId, ClusterMap, Core, EventBatch, EventClasses, EventFilter, Token,
+};
 use coracle_raft::{GroupId, LogIndex};
 
 use super::record::{ByKey, Delivery, Record, by_key};
@@ -31,6 +33,15 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
+    /// Goes on in the groups that have split from those that it follows.
+    pub(crate) fn regroup(&mut self, map: &ClusterMap) {
+        for indexes in [&mut self.all_after, &mut self.cursors] {
+            for (parent, index) in indexes.clone() {
+                indexes.extend(map.children_of(parent).map(|child| (child, index)));
+            }
+        }
+    }
+
     pub(crate) fn new(generation: u64, client: ClientId, classes: EventClasses) -> Self {
         let (all_after, cursors, cache) = Default::default();
         Self {

@@ -95,18 +95,21 @@ impl Record {
     }
 
     /// A key must be new exactly if it was missing, so no removal lacks its event.
+    ///
+    /// A key counts for the last group that has made events for it. That is another after a split.
     pub(crate) fn implied(&self) -> Result<BTreeMap<(GroupId, &str), Implied>, String> {
         use EventName::*;
         // The notes of a large `RENAME` may be in several entries (seed 9400129 of `fields`).
-        let mut histories = BTreeMap::<_, Vec<_>>::new();
+        let mut histories = BTreeMap::<_, (GroupId, Vec<_>)>::new();
         for (&(shard, index), events) in &self.made {
             for (key, names) in events {
-                let history = histories.entry((shard, key.as_str())).or_default();
+                let (last, history) = histories.entry(key.as_str()).or_default();
+                *last = shard;
                 history.extend(names.iter().filter(|&&it| it != Changed).map(|&it| (index, it)));
             }
         }
         let mut keys = BTreeMap::<_, Implied>::new();
-        for ((shard, key), history) in histories {
+        for (key, (shard, history)) in histories {
             let state = keys.entry((shard, key)).or_default();
             for (at, &(index, name)) in history.iter().enumerate() {
                 let replaces =

@@ -44,7 +44,7 @@ impl World {
             return;
         }
         let key = *rng.pick([COUNTERS, TEXTS].as_flattened());
-        let shard = self.map.group_of_slot(SlotId::of_key(key.as_bytes()));
+        let shard = core.config().map.group_of_slot(SlotId::of_key(key.as_bytes()));
         let (lines, cached) = match self.clients_run && rng.chance(0.4) {
             true => (draw_write(rng), None),
             false if listener.tracks(shard, core) => (format!("GET {key}"), Some(key)),
@@ -77,6 +77,9 @@ impl World {
         let Some(core) = &mut state.core else { return Ok(()) };
         let listener = self.listeners.get_mut(&host).filter(|it| it.generation == state.generation);
         let Some(listener) = listener else { return Ok(()) };
+        if effects.has_split {
+            listener.regroup(&core.config().map);
+        }
         for batch in effects.events.drain(..) {
             if !core.accept_events(&batch) {
                 continue;
@@ -154,8 +157,11 @@ impl World {
         let cores =
             (0..self.hosts.len()).filter(is_whole).filter_map(|it| self.hosts[it].core.as_ref());
         for ((shard, key), implied) in self.key_events.implied()? {
-            let (bytes, last) =
-                (Vec::from_iter(key.chars().map(|it| it as u8)), self.key_events.last(shard));
+            let bytes = Vec::from_iter(key.chars().map(|it| it as u8));
+            let has_split = self.map.children_of(shard).next().is_some();
+            let shard =
+                if has_split { self.invariants.serving(self.group_of(&bytes)) } else { shard };
+            let last = self.key_events.last(shard);
             // Keys still expire, and their events count only when they are durable.
             let is_current = |core: &&Core| {
                 core.group_status(shard).is_some_and(|it| it.applied >= last)

@@ -1,6 +1,8 @@
 //! The random choice of an operator's next configuration change.
 
-use coracle_control::{Change, Configuration, Node, NodeState, Policy, ReplicationFactor, Role};
+use coracle_control::{
+    Change, Configuration, Grouping, Node, NodeState, Policy, ReplicationFactor, Role,
+};
 
 use crate::plan::ChangePlan;
 use crate::rng::Rng;
@@ -22,8 +24,15 @@ impl World {
         if known.number == 0 {
             return None;
         }
+        let may_split = self.plan.splits_at.is_some_and(|at| at <= self.now);
+        if may_split && known.grouping == Grouping::Whole && self.operators.rng.chance(0.5) {
+            return Some(Change::Split);
+        }
         let is_possible = |change: &Change| {
-            known.changed(change).is_ok_and(|next| fewest_replicas(&next) >= plan.replicas_min)
+            known.changed(change).is_ok_and(|next| {
+                let is_early = next.grouping != known.grouping && !may_split;
+                fewest_replicas(&next) >= plan.replicas_min && !is_early
+            })
         };
         let change =
             (0..ATTEMPTS).filter_map(|_| self.draw_change(known, plan)).find(is_possible)?;

@@ -22,6 +22,7 @@ mod draw_restores;
 mod draw_scripts;
 mod draw_sessions;
 mod draw_sole;
+mod draw_splits;
 mod draw_steps;
 mod draw_waits;
 mod fault;
@@ -216,6 +217,8 @@ pub struct Plan {
     pub has_redelivery: bool,
     /// Clients pop with default settings.
     pub has_pops: bool,
+    /// The groups are whole at first, and operators may split them from this time on.
+    pub splits_at: Option<Micros>,
     /// Cores follow key events.
     pub has_events: bool,
     /// Clients take a few keys across tiny limits together.
@@ -430,6 +433,7 @@ impl Plan {
             has_walks: false,
             has_redelivery: false,
             has_pops: false,
+            splits_at: None,
             has_events: false,
             has_growing_keys: false,
             has_restores: false,
@@ -526,6 +530,9 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_walks { "; walking scripts" } else { "" })?;
         f.write_str(if self.has_colocation { "; colocated databases" } else { "" })?;
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
+        if let Some(at) = self.splits_at {
+            write!(f, "; whole for {} ms", at / MS)?;
+        }
         f.write_str(if self.has_pops { "; pops" } else { "" })?;
         f.write_str(if self.has_events { "; key events" } else { "" })?;
         if !self.spare_cores.is_empty() {

@@ -92,6 +92,9 @@ pub enum Profile {
     /// One of the profiles with faults, chosen per seed, and clients pop in every way, with default
     /// settings. No element may be lost.
     Pops,
+    /// One of the short profiles, chosen per seed. The cluster begins with a group for each core,
+    /// and splits among the faults.
+    Splits,
 }
 
 impl Profile {

@@ -9,7 +9,7 @@ use crate::execute::poll;
 use crate::request::{Task, overloaded};
 
 /// The answer that makes a core poll again.
-const NOTHING: Reply = Reply::Array(Vec::new());
+pub(in crate::core) const NOTHING: Reply = Reply::Array(Vec::new());
 
 /// Takes a poll for a group that this core leads.
 pub(in crate::core) fn take_poll(ctx: &mut Context, group: GroupId, task: Task) {

@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use coracle_control::{Configuration, Start};
+use coracle_control::{Configuration, Grouping, Start};
 use coracle_raft::{GroupId, NodeId, Term};
 
 use crate::command::{
@@ -17,6 +17,7 @@ use crate::command::{
 };
 use crate::core::cluster::failover::Failover;
 use crate::core::cluster::policy::PolicyState;
+use crate::core::cluster::split::agreement::Agreement;
 use crate::core::context::Context;
 use crate::core::control::message::{self, Control};
 use crate::core::leaders::members;
@@ -48,6 +49,7 @@ pub(in crate::core) struct Controller {
     /// Groups that do not need the leaving nodes of the present configuration.
     vacated: SortedSet<GroupId>,
     pub(super) policy: PolicyState,
+    pub(super) split: Agreement,
     /// The configuration that each other node follows, as it said last.
     followed: SortedMap<NodeId, u64>,
     /// The Unix time of the last backup in milliseconds, once the controller's leader has told it.
@@ -302,18 +304,25 @@ impl Controller {
         let (map, now) = (&ctx.config.map, ctx.config.map.configuration());
         if map.number() == 0 {
             let cluster_id = coracle_crc::crc32c(&ctx.config.seed.to_le_bytes());
-            let level = upgrade::lowest_level(ctx);
+            let level = upgrade::lowest_level(ctx).max(map.level());
             return Some(Configuration { cluster_id, level, ..map.first_configuration() });
         }
         if let Some(level) = upgrade::next_level(ctx, is_interval) {
             let number = map.number() + 1;
             return Some(Configuration { number, level, ..Configuration::clone(now) });
         }
-        if !map.leaving().is_empty() && self.vacated.len() > map.group_count() as usize {
+        let is_splitting = now.grouping == Grouping::Splitting;
+        if is_splitting && self.split.is_done(ctx) {
+            return Some(now.after_split());
+        }
+        let are_vacated = self.vacated.len() > now.group_count() as usize && !is_splitting;
+        if !map.leaving().is_empty() && are_vacated {
             return Some(now.without_leaving());
         }
         let decided = is_interval.then(|| self.policy.decide(ctx, failover))?;
-        decided.or_else(|| with_leaders_by_core(&ctx.config.map))
+        decided
+            .or_else(|| with_leaders_by_core(&ctx.config.map))
+            .map(Configuration::split_if_needed)
     }
 
     /// Records the starts that this core knows better.

@@ -24,4 +24,5 @@ pub(super) mod replica_admission;
 pub(super) mod replicas;
 mod safety;
 pub(super) mod slowness;
+pub(super) mod split;
 mod steps;

@@ -12,7 +12,9 @@ use crate::Standing;
 use crate::core::cluster::steps::{Step, Survey, next_step};
 use crate::core::context::Context;
 use crate::core::control::message::{self, Control, Fitness, Poll};
-use crate::core::leaders::members::{has_desired_members, must_change_members, must_confirm};
+use crate::core::leaders::members::{
+    awaits_split, has_desired_members, must_change_members, must_confirm,
+};
 use crate::core::space::disk_space;
 use crate::group::Group;
 use crate::sorted::{SortedMap, SortedSet};
@@ -158,7 +160,10 @@ impl Moves {
         if now >= open.goal_until {
             (open.goal, open.goal_until) = (raft.commit(), now + timeout);
         }
-        let mut desired: Vec<_> = ctx.config.map.replicas(id).collect();
+        let mut desired: Vec<_> = match awaits_split(ctx, group) {
+            true => raft.membership().voters.clone(),
+            false => ctx.config.map.replicas(id).collect(),
+        };
         // The later ones would hand a leadership on.
         desired.sort_by_key(|&node| {
             let is_unfit = group.checks.has_diverged(node)

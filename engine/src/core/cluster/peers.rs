@@ -36,6 +36,7 @@ impl Core {
                     ctx.counters.ignored_messages += 1;
                 } else if let Some(bytes) = self.rebuild.admit(ctx, group, &message.body)
                     && !self.replay.defers(group, &message)
+                    && self.split.admits(ctx, group, &message)
                 {
                     ctx.tally.unbatched_bytes += bytes;
                     self.step(group, message);
@@ -101,11 +102,14 @@ impl Core {
     }
 
     /// Switches to a new layout. The leaders of the groups then move the replicas.
-    pub(in crate::core) fn replace_layout(&mut self, map: Arc<ClusterMap>) {
+    pub(in crate::core) fn replace_layout(&mut self, mut map: Arc<ClusterMap>) {
         let ctx = &mut self.ctx;
         assert!(map.has_counts_of(&ctx.config.map), "the counts of a cluster never change");
         if map.number() < ctx.config.map.number() {
             return;
+        }
+        if map.is_whole() != ctx.config.map.is_whole() {
+            map = Arc::new((*map).clone().grouped(ctx.config.map.is_whole()));
         }
         let addr = ctx.config.addr;
         let cores: Vec<CoreAddr> = map.cores().filter(|&other| other != addr).collect();

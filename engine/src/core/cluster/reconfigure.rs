@@ -140,7 +140,8 @@ impl Core {
             }
             _ => group.raft.step(message),
         }
-        match group.raft.removed_in() {
+        let group = &self.ctx.groups[id];
+        match group.raft.removed_in().filter(|_| self.split.may_delete(&self.ctx, group)) {
             Some(term) => self.delete_replica(id, term),
             None => self.ctx.groups.mark_as_needed(id),
         }
@@ -181,6 +182,9 @@ impl Core {
                 ctx.delays.answered(from, sent_ms, condition, ctx.clocks.boot_ms());
             }
             Some(Control::Failover(report)) => self.failover.on_report(ctx, from.node, report),
+            Some(Control::SplitStep(step)) => self.take_split_step(from, step),
+            Some(Control::SplitState(state)) => self.controller.split.answered(from, state),
+            Some(Control::Writes(counts)) => self.leaderships.demand.add(from.node, counts),
             Some(Control::Consent(consent)) => ctx.peers.note_consent(from, consent, ctx.ticks),
             Some(Control::DocumentVersion(document, version)) => {
                 self.gossip[document as usize].on_version(ctx, from, version);
@@ -189,6 +193,17 @@ impl Core {
                 self.gossip[document as usize].on_document(ctx, cluster_id, stored);
             }
             _ => ctx.counters.ignored_messages += 1,
+        }
+    }
+
+    /// Deletes the replica that was no member any more while the split still needed its log.
+    pub(super) fn delete_parent_if_removed(&mut self) {
+        let ctx = &self.ctx;
+        let parent = ctx.config.map.parent_on(ctx.config.addr).and_then(|id| ctx.groups.get(id));
+        if let Some(group) = parent.filter(|it| self.split.may_delete(ctx, it))
+            && let Some(term) = group.raft.removed_in()
+        {
+            self.delete_replica(group.id, term);
         }
     }
 

@@ -26,6 +26,21 @@ impl Absent {
         self.groups.insert(id, absence);
     }
 
+    pub(in crate::core) fn remove(&mut self, id: GroupId) {
+        self.groups.remove(&id);
+    }
+
+    /// The replica of a group has had records, which are of no use.
+    pub(in crate::core) fn note_doubt(&mut self, id: GroupId) {
+        self.insert(id, Absence::InDoubt);
+    }
+
+    /// Whether no replica of a group is known to have been here.
+    pub(in crate::core) fn is_untouched(&self, id: GroupId) -> bool {
+        let never = [Absence::InDoubt, Absence::Since(Term::default())];
+        self.groups.get(&id).is_some_and(|it| never.contains(it))
+    }
+
     /// A replica was deleted. Its log will hold nothing but the term.
     pub(in crate::core) fn removed(&mut self, id: GroupId, term: Term) {
         let term = if planted(Bug::RemovalTermForgotten) { Term::new(1) } else { term };
@@ -45,7 +60,7 @@ impl Absent {
         let &Absence::Since(term) = self.groups.get(&id)? else { return None };
         // A disk without a configuration must be sure that it never held more than its first
         // groups.
-        let may_join = ctx.config.map.number() > 0 && !self.is_resetting(id);
+        let may_join = ctx.config.map.number() > 0 && !self.is_resetting(id) && can_hold(ctx, id);
         if !is_of_leader || message.term == Term::default() || !may_join {
             return None;
         }
@@ -69,7 +84,8 @@ impl Absent {
     pub(in crate::core) fn take_doubtful(&mut self, ctx: &Context) -> Vec<(GroupId, Raft)> {
         let mut lost = Vec::new();
         self.groups.retain(|&id, absence| {
-            let is_due = *absence == Absence::InDoubt && ctx.config.map.number() > 0;
+            let is_due =
+                *absence == Absence::InDoubt && ctx.config.map.number() > 0 && can_hold(ctx, id);
             lost.extend(is_due.then(|| (id, first_replica(ctx, id, true))));
             !is_due
         });
@@ -126,6 +142,15 @@ impl Absent {
     fn is_resetting(&self, id: GroupId) -> bool {
         self.unwritten.iter().any(|it| it.0 == id) || self.writing.iter().any(|it| it.0 == id)
     }
+}
+
+/// Until its split, a core has no other shard than its whole group. The split would overwrite it.
+fn can_hold(ctx: &Context, id: GroupId) -> bool {
+    let map = &ctx.config.map;
+    !map.is_whole()
+        || id == map.controller()
+        || map.parent_on(ctx.config.addr) == Some(id)
+        || planted(Bug::WholeCoreCreatesChild)
 }
 
 fn first_replica(ctx: &Context, id: GroupId, has_forgotten: bool) -> Raft {

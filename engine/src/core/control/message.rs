@@ -9,6 +9,7 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, Payload, Term};
 use crate::api::peer::PeerMessage;
 use crate::core::context::Context;
 use crate::core::control::report::Report;
+use crate::core::control::split::{SplitState, SplitStep};
 use crate::core::control::verdict::{self, Judged};
 use crate::core::delays::Condition;
 use crate::core::memory_reports::MemoryLevel;
@@ -83,6 +84,10 @@ pub(in crate::core) enum Control {
     VerdictsWanted(Vec<Judged>),
     /// The answer, without the holds that are to be kept.
     Verdicts(Vec<Judged>),
+    SplitStep(SplitStep),
+    SplitState(SplitState),
+    /// The writes of the sender's clients since its last report: on the plain port, and in all.
+    Writes([u64; 2]),
 }
 
 /// A leader asks a present or future member for its [`Fitness`].
@@ -108,7 +113,7 @@ pub(in crate::core) struct Fitness {
 }
 
 impl Control {
-    fn encode(&self) -> Payload {
+    pub(in crate::core) fn encode(&self) -> Payload {
         let id = |group: &GroupId| u64::from(group.get());
         let (kind, words) = match self {
             Self::Configuration(_) => (0, Vec::new()),
@@ -143,6 +148,11 @@ impl Control {
             }
             Self::VerdictsWanted(holds) => (30, verdict::encode(holds)),
             Self::Verdicts(holds) => (31, verdict::encode(holds)),
+            Self::SplitStep(step) => (32, vec![*step as u64]),
+            Self::SplitState(it) => {
+                (33, [it.is_quiet, it.is_able, it.is_done].map(u64::from).into())
+            }
+            Self::Writes(counts) => (34, counts.to_vec()),
             Self::Failover(report) => (15, report.encode()),
             Self::Consent(consent) => (18, vec![*consent as u64]),
             Self::DocumentVersion(document, version) => (kinds(*document)[0], vec![*version]),
@@ -218,6 +228,12 @@ impl Control {
             }
             (30, words) => Self::VerdictsWanted(verdict::parse(words)?),
             (31, words) => Self::Verdicts(verdict::parse(words)?),
+            (32, &[code]) => Self::SplitStep(SplitStep::from_code(code)?),
+            (33, &[quiet, able, done]) => {
+                let [is_quiet, is_able, is_done] = [quiet, able, done].map(|it| it != 0);
+                Self::SplitState(SplitState { is_quiet, is_able, is_done })
+            }
+            (34, &[plain, all]) => Self::Writes([plain, all]),
             (15, words) => Self::Failover(Report::parse(words)?),
             (18, &[code]) => Self::Consent(*CONSENTS.get(usize::try_from(code).ok()?)?),
             _ => return None,
@@ -255,6 +271,9 @@ mod tests {
             Control::TermEndWanted { group, term: Term::new(2) },
             Control::TermEnd { group, end },
             Control::LastBackup { unix_ms: 5 },
+            Control::SplitStep(SplitStep::Append),
+            Control::SplitState(SplitState { is_quiet: true, is_able: false, is_done: true }),
+            Control::Writes([3, 4]),
             Control::VerdictsWanted(vec![judged]),
             Control::Verdicts(vec![judged; 2]),
             Control::Failover(Report::default()),

@@ -2,4 +2,5 @@
 
 pub(super) mod message;
 pub(super) mod report;
+pub(super) mod split;
 pub(super) mod verdict;

@@ -6,7 +6,7 @@ use crate::command::Command;
 use crate::command::encoding::Op;
 use crate::command::step::Size;
 use crate::core::context::Context;
-use crate::{ClientId, Database, FeatureLevel, SlotId};
+use crate::{ClientId, FeatureLevel, SlotId};
 
 /// See [`names`].
 pub(super) type Names = SmallVec<[u64; 2]>;
@@ -59,26 +59,26 @@ pub(in crate::core) fn is_slow(command: &Command) -> bool {
 
 /// Hashes of a command's declared keys, by which later commands find its queue.
 ///
-/// All keys of a colocated database have one name. Its batches then never conflict with each other,
-/// whatever keys their scripts compute, and each is one entry of the same log anyway.
-pub(super) fn names(command: &Command, ctx: &Context) -> Names {
+/// Scripts and runs on one group have one name. Their batches then never conflict with each other,
+/// whatever keys they compute, and each is one entry of the same log anyway. A lone transaction
+/// would only wait for the batch before it.
+pub(super) fn names(command: &Command, is_in_run: bool, ctx: &Context) -> Names {
     let (view, hasher, mut names) = (command.view(), ctx.peers.hasher(), Names::new());
+    if (is_in_run || command.has_script()) && ctx.is_on_one_group(command) {
+        names.push(hasher.hash_one(ctx.config.map.group_of_slot(command.slot())));
+        return names;
+    }
     for key in view.keys() {
-        let database = Database::of_key(key);
-        let name =
-            if database.is_colocated() { hasher.hash_one(database) } else { hasher.hash_one(key) };
+        let name = hasher.hash_one(key);
         if names.last() != Some(&name) {
             names.push(name);
         }
     }
     names.sort_unstable();
     names.dedup();
-    if names.is_empty() {
-        names.extend(match view.colocated_database() {
-            Some(database) => Some(hasher.hash_one(database)),
-            // Calls of one script are likely to compute the same keys.
-            None => (view.op == Op::Script).then(|| hasher.hash_one(view.arg(0))),
-        });
+    if names.is_empty() && view.op == Op::Script {
+        // Calls of one script are likely to compute the same keys.
+        names.push(hasher.hash_one(view.arg(0)));
     }
     names
 }

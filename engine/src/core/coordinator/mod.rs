@@ -126,6 +126,13 @@ impl Coordinator {
             || !self.queues.leftovers.is_empty()
     }
 
+    /// Whether no command is queued or under way.
+    pub(super) fn is_idle(&self) -> bool {
+        self.attempts.is_empty()
+            && self.queues.bytes() == 0
+            && self.shared.delegations.open_count() == 0
+    }
+
     /// Whether [`Core::begin_batches`] has something to do.
     pub(super) fn has_due(&self) -> bool {
         self.queues.are_due() || !self.shared.short_passes.is_empty() || self.finisher.has_work()
@@ -215,7 +222,7 @@ impl Core {
     /// As [`Core::coordinate`]. Returns the queue of the command, unless it is refused.
     pub(super) fn coordinate_in(&mut self, task: &Task, place: Place) -> Option<QueueId> {
         let is_large = task.command.size() == Size::Large;
-        let names = if is_large { Names::new() } else { names(&task.command, &self.ctx) };
+        let names = if is_large { Names::new() } else { names(&task.command, false, &self.ctx) };
         let mut command = Queued::new(task.clone(), names, &self.ctx);
         command.task.follows = task.follows.min(self.ctx.eager.newest());
         let has_many_keys = command.key_count > StepLimits::current().keys;

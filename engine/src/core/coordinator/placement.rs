@@ -48,11 +48,13 @@ impl Coordinator {
         command: &Command,
         ctx: &Context,
     ) -> bool {
-        self.queues.having(&names(command, ctx)).any(|it| it == queue)
+        let has =
+            |is_in_run| self.queues.having(&names(command, is_in_run, ctx)).any(|it| it == queue);
+        has(false) || (ctx.is_on_one_group(command) && has(true))
     }
 
     /// The queue for a run; `None` if it is to go serially. `host` is its first script, or else its
-    /// first transaction, or else its first command if that is on a colocated database.
+    /// first transaction, or else its first command if that is on one group.
     pub(in crate::core) fn queue_for_run(
         &mut self,
         host: Option<&Command>,
@@ -62,11 +64,9 @@ impl Coordinator {
         if !self.has_room_for_guests(ctx) {
             return None;
         }
-        match host.and_then(|host| self.queues.find(&names(host, ctx))) {
+        match host.and_then(|host| self.queues.find(&names(host, true, ctx))) {
             Some(id) => Some(id),
-            None if host
-                .is_some_and(|it| is_slow(it) || it.view().colocated_database().is_some()) =>
-            {
+            None if host.is_some_and(|it| is_slow(it) || ctx.is_on_one_group(it)) => {
                 Some(self.queues.new_id())
             }
             None => is_worth_sharing(&self.queues, count, ctx).then(|| self.queues.shared()),
@@ -83,7 +83,8 @@ impl Coordinator {
         ctx: &Context,
     ) {
         let queues = &mut self.queues;
-        let names = if queues.is_shared(queue) { Names::new() } else { names(&task.command, ctx) };
+        let names =
+            if queues.is_shared(queue) { Names::new() } else { names(&task.command, true, ctx) };
         let is_at_home = is_coordinated
             && may_share_queue(&task.command)
             && (!queues.exists(queue) || queues.having(&names).any(|it| it == queue));

@@ -75,24 +75,24 @@ impl Queued {
         // The attempts at a large command find its other shards.
         let is_large = command.size() == Size::Large;
         let keys_max = if is_large { 1 } else { usize::MAX };
-        let is_colocated = !is_large && command.view().colocated_database().is_some();
         let mut groups = SmallVec::new();
-        if command.op().is_multi_key() || command.has_script() {
-            let view = command.view();
-            if is_colocated {
-                view.keys().for_each(|key| groups.push(map.group_of_key(key)));
-            } else {
-                view.slots().take(keys_max).for_each(|slot| groups.push(map.group_of_slot(slot)));
+        let has_many = command.op().is_multi_key() || command.has_script();
+        let key_count = if !is_large && ctx.is_on_one_group(command) {
+            groups.push(map.group_of_slot(command.slot()));
+            if has_many && map.group_count() > 1 {
+                // It may go on in another database.
+                groups.extend(command.view().keys().map(|key| map.group_of_key(key)));
             }
+            command.view().keys().count()
         } else {
-            groups.push(map.group_of_slot(command.slot()));
-        }
-
-        let names_keys = !names.is_empty() && !is_colocated;
-        let key_count = if names_keys { names.len().min(groups.len()) } else { groups.len() };
-        if is_colocated && groups.is_empty() {
-            groups.push(map.group_of_slot(command.slot()));
-        }
+            if has_many {
+                let slots = command.view().slots().take(keys_max);
+                slots.for_each(|slot| groups.push(map.group_of_slot(slot)));
+            } else {
+                groups.push(map.group_of_slot(command.slot()));
+            }
+            if names.is_empty() { groups.len() } else { names.len().min(groups.len()) }
+        };
         groups.sort_unstable();
         groups.dedup();
         // A large one would leave no room for any other.

@@ -15,7 +15,7 @@ use crate::core::outgoing::hand_over;
 use crate::group::journal::TERMS_MAX;
 use crate::planted::{Bug, planted};
 use crate::request::TaskOutcome;
-use crate::{Effects, EventBatch, EventFilter, EventReader, Reply};
+use crate::{ClusterMap, Effects, EventBatch, EventFilter, EventReader, Reply};
 
 /// Polls in a tick that follow their last answer at once. Further ones wait for the next tick, so
 /// that under load a poll brings many events.
@@ -74,6 +74,17 @@ impl Feeds {
         }
         feed.filter = filter;
         self.due.extend(feed.poll.is_none().then_some(shard));
+    }
+
+    /// Gives the groups that have split the feeds of their whole groups, which go on too.
+    pub(in crate::core) fn regroup(&mut self, map: &ClusterMap) {
+        let wholes = Vec::from_iter(self.feeds.iter().map(|(&id, it)| (id, it.for_child())));
+        for (parent, feed) in wholes {
+            for child in map.children_of(parent) {
+                self.feeds.insert(child, feed.for_child());
+                self.due.push(child);
+            }
+        }
     }
 
     pub(super) fn barrier(&mut self, shards: impl IntoIterator<Item = GroupId>) -> Barrier {
@@ -224,6 +235,11 @@ impl Feed {
             target: None,
             passed: Barrier(0),
         }
+    }
+
+    const fn for_child(&self) -> Self {
+        let Self { filter, cursor, current_at, wanted, passed, .. } = *self;
+        Self { cursor, current_at, wanted, passed, ..Self::new(filter) }
     }
 
     const fn needs_poll(&self) -> bool {

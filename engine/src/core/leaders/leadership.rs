@@ -6,6 +6,7 @@ use coracle_raft::{GroupId, NodeId, Progress, Role, SendState, TransferError};
 
 use crate::CoreAddr;
 use crate::core::context::Context;
+use crate::core::leaders::demand::Demand;
 use crate::core::space::disk_space;
 use crate::store::stable_hash;
 
@@ -17,6 +18,8 @@ const FIRST_CAMPAIGN_TICKS: u64 = 3;
 const BEHIND_ENTRIES_MAX: u64 = 1024;
 /// How many times longer the wait becomes at most when hand-overs do not last.
 const BACK_OFF_MAX: u64 = 16;
+/// How many times the usual wait a leader stays with the clients that it has gone to: a minute.
+const STAY_WAITS: u64 = 12;
 /// Times one leadership is handed over by a core that resigns: when all nodes stop at once, it
 /// must not go round for ever.
 const RESIGNATIONS_MAX: u8 = 3;
@@ -33,6 +36,10 @@ struct Balance {
     /// The preferred leader was not there yet, because the cluster starts or the shard moves. It
     /// has not failed, so it takes over at once.
     is_interim: bool,
+    /// The node that the wait is for.
+    wanted: Option<NodeId>,
+    /// It has come here for the clients, and follows no others before this tick.
+    stays_until: u64,
     /// Times it was handed over because this core resigns.
     resignations: u8,
 }
@@ -53,30 +60,48 @@ impl Balance {
 pub(in crate::core) struct Leaderships {
     /// By the number of the group.
     balance: Vec<Balance>,
+    pub(in crate::core) demand: Demand,
 }
 
 impl Leaderships {
     /// `count` is the number of groups in the cluster.
     pub(in crate::core) fn new(count: u32) -> Self {
-        Self { balance: vec![Balance::default(); count as usize] }
+        Self { balance: vec![Balance::default(); count as usize], demand: Demand::default() }
     }
 
     fn of(&mut self, id: GroupId) -> &mut Balance {
         &mut self.balance[id.get() as usize]
     }
 
-    /// Records an election won at `tick`; see [`Balance::is_interim`].
-    pub(in crate::core) fn won(&mut self, id: GroupId, tick: u64, is_interim: bool) {
-        self.of(id).became_leader(tick, is_interim);
+    /// Records an election that is won now; see [`Balance::is_interim`].
+    pub(in crate::core) fn won(&mut self, ctx: &Context, id: GroupId, is_interim: bool) {
+        let follows = ctx.config.map.follows_clients(id);
+        let is_wanted = self.demand.wanted_leader(ctx, id) == Some(ctx.config.addr.node);
+        let waits = if follows && is_wanted { STAY_WAITS } else { 0 };
+        self.of(id).stays_until = ctx.ticks + waits * u64::from(ctx.config.balance_after_ticks);
+        self.of(id).became_leader(ctx.ticks, is_interim);
     }
 
     /// Balances the leadership of one group; called once per tick.
     pub(in crate::core) fn tick(&mut self, id: GroupId, ctx: &mut Context) {
-        let preferred = ctx.config.map.preferred_leader(id);
-        if preferred == ctx.config.addr.node {
+        let me = ctx.config.addr.node;
+        if ctx.config.map.preferred_leader(id) == me {
             campaign_first(ctx, id);
-        } else if ctx.config.balance_after_ticks > 0 && ctx.ticks.is_multiple_of(CHECK_TICKS) {
-            self.hand_over(id, preferred, ctx);
+        }
+        if ctx.config.balance_after_ticks == 0 || !ctx.ticks.is_multiple_of(CHECK_TICKS) {
+            return;
+        }
+        let (wanted, balance) = (self.demand.wanted_leader(ctx, id), self.of(id));
+        let follows = ctx.config.map.follows_clients(id);
+        // Clients overrule the first placement for good.
+        balance.is_interim &= !follows || wanted.is_none();
+        let wanted = wanted.or(balance.is_interim.then(|| ctx.config.map.preferred_leader(id)));
+        if std::mem::replace(&mut balance.wanted, wanted) != wanted && follows {
+            balance.ready_since = ctx.ticks;
+        }
+        let stays = follows && ctx.ticks < balance.stays_until;
+        if let Some(to) = wanted.filter(|&to| to != me && !stays) {
+            self.hand_over(id, to, ctx);
         }
     }
 
@@ -118,7 +143,7 @@ impl Leaderships {
         }
     }
 
-    /// Hands leadership to the preferred leader if that has been safe for long enough.
+    /// Hands leadership to the node that should have it, if that has been safe for long enough.
     fn hand_over(&mut self, id: GroupId, preferred: NodeId, ctx: &mut Context) {
         let at = ctx.replica_at(id, preferred);
         let is_unfit = is_hampered(ctx, at) || disk_space::is_short_of_space(ctx, at);

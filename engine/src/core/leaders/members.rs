@@ -1,5 +1,6 @@
 //! Compares the members of a group with those that the configuration wants.
 
+use coracle_control::Grouping;
 use coracle_raft::GroupId;
 
 use crate::core::context::Context;
@@ -12,7 +13,19 @@ pub(in crate::core) fn must_change_members(ctx: &Context, group: &Group) -> bool
     // An outdated configuration would reverse a newer move.
     let is_current =
         number >= group.raft.membership().configuration || planted(Bug::OldConfigurationFollowed);
+    if awaits_split(ctx, group) {
+        return !group.raft.membership().learners.is_empty();
+    }
     number > 0 && is_current && (!has_desired_members(ctx, group) || must_confirm(ctx, group))
+}
+
+/// Whether a group keeps its voters, because the shards that are to move are no groups yet.
+pub(in crate::core) fn awaits_split(ctx: &Context, group: &Group) -> bool {
+    let map = &ctx.config.map;
+    map.grouping() == Grouping::Splitting
+        && group.id != map.controller()
+        && group.raft.membership().configuration <= map.number()
+        && !planted(Bug::WholeGroupMovesOn)
 }
 
 pub(in crate::core) fn has_desired_members(ctx: &Context, group: &Group) -> bool {

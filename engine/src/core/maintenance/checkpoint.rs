@@ -14,6 +14,7 @@ use crate::core::maintenance::empty_segments::{self, EmptySegments};
 use crate::core::space::log_release;
 use crate::group::Group;
 use crate::planted::{Bug, planted};
+use crate::recovery::split::CHECKPOINTS_KEPT;
 use crate::snapshot::section::{About, SectionDraft};
 use crate::store::{Item, Part, VIEW_PART_KEYS, ViewId};
 use crate::{CheckpointWork, Recovery};
@@ -40,6 +41,8 @@ pub(in crate::core) struct Cycle {
     /// The section of the bucket that comes next, as far as it is there.
     open: Option<OpenSection>,
     stage: Stage,
+    /// It was complete before a split.
+    is_whole: bool,
 }
 
 /// A section that is taken from a bucket part by part.
@@ -72,6 +75,8 @@ pub(in crate::core) struct Checkpoints {
     index_bytes: Option<u64>,
     pub(in crate::core) empty: EmptySegments,
     pub(super) cycle: Option<Cycle>,
+    /// The files that are still to be written before all kept ones hold the groups of a split.
+    pub(in crate::core) owed: u8,
     /// Work for the next drain.
     pub(in crate::core) work: Vec<CheckpointWork>,
     /// For the next drain: no value is needed before this segment.
@@ -82,9 +87,10 @@ pub(in crate::core) struct Checkpoints {
 
 impl Checkpoints {
     /// The files that recovery has found.
-    pub(in crate::core) fn new(recovery: &Recovery) -> Self {
+    pub(in crate::core) fn new(recovery: &Recovery, owed: u8) -> Self {
         let (newest, kept) = recovery.checkpoints();
-        Self { newest, kept, collection_bytes: recovery.collection_bytes(), ..Self::default() }
+        let collection_bytes = recovery.collection_bytes();
+        Self { newest, kept, owed, collection_bytes, ..Self::default() }
     }
 
     /// See [`crate::Core::checkpoint_step`].
@@ -154,6 +160,7 @@ impl Checkpoints {
             collection_bytes,
             open,
             stage,
+            is_whole: false,
         }
     }
 
@@ -212,6 +219,23 @@ impl Checkpoints {
         self.cycle = Some(cycle);
     }
 
+    /// A whole group is about to split: the open file forgets the indexes of its buckets.
+    pub(in crate::core) fn forget_open(&mut self, ctx: &mut Context) {
+        let Some(mut cycle) = self.cycle.take() else { return };
+        self.discard(ctx, &mut cycle);
+        cycle.taken.retain(|it| it.0 == ctx.config.map.controller());
+        self.cycle = Some(Cycle { is_whole: true, ..cycle });
+    }
+
+    /// After the split: no file has sections from both sides of it. `has_founded` says whether
+    /// there are new replicas, whose buckets only the whole group's files hold.
+    pub(in crate::core) fn begin_again(&mut self, ctx: &mut Context, has_founded: bool) {
+        self.owed = if has_founded { CHECKPOINTS_KEPT } else { 0 };
+        if self.cycle.as_ref().is_some_and(|it| it.stage == Stage::Sections) {
+            self.cycle = Some(self.begin_cycle(ctx));
+        }
+    }
+
     /// Gives up a section that is not whole.
     fn discard(&mut self, ctx: &mut Context, cycle: &mut Cycle) {
         let Some(OpenSection { view, draft, .. }) = cycle.open.take() else { return };
@@ -260,8 +284,12 @@ impl Checkpoints {
             ctx.groups[id].compaction.bucket_checkpointed(bucket, index);
         }
         self.kept.push_back(cycle.values_from);
-        while self.kept.len() > 2 {
+        while self.kept.len() > CHECKPOINTS_KEPT.into() {
             self.kept.pop_front();
+        }
+        self.owed = self.owed.saturating_sub((!cycle.is_whole).into());
+        if self.owed == 0 {
+            ctx.groups.iter_mut().for_each(|group| group.compaction.set_shared(false));
         }
         for id in ctx.groups.ids() {
             ctx.groups[id].renew_state(&mut ctx.state, ctx.newest_segment);
@@ -274,7 +302,7 @@ impl Checkpoints {
     /// Releases the segments of values that neither the index, nor a kept checkpoint, nor a
     /// snapshot in transfer refers to.
     pub(in crate::core) fn release_values(&mut self, ctx: &mut Context) {
-        if self.kept.len() < 2 {
+        if self.kept.len() < CHECKPOINTS_KEPT.into() {
             return;
         }
         let kept = self.kept.iter().copied();

@@ -226,21 +226,22 @@ fn has_few_values(ctx: &Context, segment: u64) -> bool {
 
 /// Writes once more what the index refers to in one record.
 fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
-    let group = record.group();
-    if !ctx.groups.contains(group) {
-        return;
-    }
+    // The key may be in another group since the split.
+    let mut move_value = |key: &[u8], payload| {
+        let map = &ctx.config.map;
+        let group = map.group_of(map.bucket_of_key(record.group(), key));
+        if ctx.groups.contains(group) {
+            value_writer::move_value(ctx, group, key, at, payload);
+        }
+    };
     match record {
         Record::Entry { entry, .. } if entry.kind == EntryKind::Command => {
-            let payload = &entry.payload;
-            let Some(view) = CommandView::parse(payload.bytes()) else { return };
-            for key in view.keys() {
-                value_writer::move_value(ctx, group, key, at, payload);
-            }
+            let Some(view) = CommandView::parse(entry.payload.bytes()) else { return };
+            view.keys().for_each(|key| move_value(key, &entry.payload));
         }
         Record::Value { payload, .. } => {
             let Some(moved) = ValueRecord::parse(payload.bytes()) else { return };
-            value_writer::move_value(ctx, group, moved.key, at, payload);
+            move_value(moved.key, payload);
         }
         _ => {}
     }

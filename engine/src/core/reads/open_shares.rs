@@ -55,6 +55,10 @@ pub(super) struct Reads {
 }
 
 impl OpenShares {
+    pub(in crate::core) fn is_idle(&self) -> bool {
+        self.unconfirmed.is_empty() && self.confirming.is_empty()
+    }
+
     pub(super) fn have_room(&self) -> bool {
         self.unconfirmed.len() + self.confirming.len() < OPEN_MAX && self.bytes < OPEN_BYTES_MAX
     }

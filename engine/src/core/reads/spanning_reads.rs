@@ -56,6 +56,12 @@ enum Begun {
     Split(Split),
 }
 
+impl SpanningReads {
+    pub(in crate::core) fn is_idle(&self) -> bool {
+        self.open.is_empty()
+    }
+}
+
 impl Core {
     /// Takes a client's command that lists strings of several buckets.
     pub(in crate::core) fn read_spanning(&mut self, task: Task) {

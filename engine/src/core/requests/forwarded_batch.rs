@@ -1,4 +1,4 @@
-//! Batched forwarding: the commands of one client on one bucket that another node leads go there in
+//! Batched forwarding: the commands of one lane whose group another node leads go there in
 //! one message, a *batch*. So none can overtake another, whatever becomes of them.
 //!
 //! The leader takes the steps of a batch as it takes a pipeline of its own clients, and answers
@@ -9,6 +9,7 @@ use ahash::RandomState;
 use hashbrown::HashMap;
 
 use crate::Request;
+use crate::command::encoding::Op;
 use crate::command::forward_tag::ForwardTag;
 use crate::command::{Access, Command, batch, mixed_run};
 use crate::core::context::Context;
@@ -156,6 +157,15 @@ impl ForwardedBatches {
         let reply = |reply: Option<TaskOutcome>| reply.unwrap_or_else(skipped);
         Some(Answered::Replies(task, replies.into_iter().take(count).map(reply).collect()))
     }
+}
+
+/// Whether a command may be a step of a batch.
+#[inline]
+pub(super) fn may_join_batch(command: &Command) -> bool {
+    !(command.is_transaction()
+        || command.op() == Op::Backup
+        || command.needs_coordinator()
+        || command.changes_and_shows())
 }
 
 /// An estimate of the answer to a batch of reads.

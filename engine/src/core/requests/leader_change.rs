@@ -13,8 +13,9 @@ use crate::core::context::Context;
 use crate::core::leaders::members::must_change_members;
 use crate::core::requests::forward::{NO_DEADLINE, Sent};
 use crate::group::visits::Leadership;
+use crate::planted::{Bug, planted};
 use crate::request::{DURABLE, Origin, Task, TaskOutcome};
-use crate::{CoreAddr, Effects, NewLeader, ReadMode, Reply};
+use crate::{CoreAddr, Effects, NewLeader, ReadMode, Reply, SlotId};
 
 impl Core {
     /// Handles a change of the term or the leader that a replica here has seen.
@@ -35,7 +36,7 @@ impl Core {
             self.ctx.counters.elections_won += 1;
             self.feeds.note_leadership(id, now.term);
             let is_moving = must_change_members(&self.ctx, &self.ctx.groups[id]);
-            self.leaderships.won(id, self.ctx.ticks, is_first || is_moving);
+            self.leaderships.won(&self.ctx, id, is_first || is_moving);
             announce(&mut self.ctx, vec![(id, now.term)]);
         }
         if let Some(leader) = now.leader {
@@ -64,7 +65,8 @@ impl Core {
         let (at, is_for_follower) = (task.at, task.is_for_follower);
         let id = self.forwards.send(Sent { task, to, group, term, numbers, deadline, bytes });
         ctx.counters.forwarded += 1;
-        let forward = Forward::new(id, at, &command);
+        let is_whole = ctx.config.map.is_whole();
+        let forward = Forward { is_whole, ..Forward::new(id, at, &command) };
         let message = match is_for_follower {
             true => PeerMessage::FollowerRead(forward),
             false => PeerMessage::Forward(forward),
@@ -81,12 +83,16 @@ impl Core {
         is_for_follower: bool,
     ) {
         self.ctx.counters.forwards_received += 1;
-        let Forward { id, at, slot, access, payload } = forward;
+        let Forward { id, at, slot, access, is_whole, payload } = forward;
         let origin = Origin::Forwarded { from, id, link };
         let is_meant = |command: &Command| (command.slot(), command.access()) == (slot, access);
         let Some(command) = Command::parse(payload).filter(is_meant) else {
             return self.ctx.out.reply(origin, Reply::error("ERR malformed command"));
         };
+        if is_whole != self.ctx.config.map.is_whole() && !crosses_split(&command, is_whole) {
+            self.ctx.counters.forwards_refused += 1;
+            return self.ctx.out.reply(origin, TaskOutcome::NotExecuted { hint: None });
+        }
         let group = self.ctx.config.map.group_of_slot(slot);
         let tag = command.view().forward_tag();
         if let Some(tag) = tag {
@@ -196,6 +202,14 @@ impl Core {
 fn is_repeatable(command: &Command) -> bool {
     command.access() == Access::Read
         || matches!(command.op(), Op::Resolve | Op::Release | Op::NewClient)
+}
+
+/// Whether a command is taken from a core on the other side of the split. One that has not split
+/// may need the outcome of a transaction or a write before it can.
+fn crosses_split(command: &Command, is_from_whole: bool) -> bool {
+    command.slot() == SlotId::CONTROLLER
+        || (is_from_whole && matches!(command.op(), Op::Decide | Op::Resolve))
+        || planted(Bug::GroupingUnchecked)
 }
 
 /// Whether a coordinator can go on after an unknown outcome of this command.

@@ -78,7 +78,7 @@ impl Core {
             Origin::Delegated(id) => self.delegated_ended(id, Some(&outcome)),
             Origin::Delivery { id, shard } => self.delivery_answered(id, shard, outcome),
             Origin::Piece { group, txn_id } => self.piece_finished(group, txn_id, &outcome),
-            Origin::Resolution { number } => self.resolution_answered(number, outcome),
+            Origin::Resolution { number, slot } => self.resolution_answered(number, slot, outcome),
             Origin::Batch { id, .. } => self.batch_answered(id, outcome, shown),
             Origin::Step { batch, step } => {
                 match self.forwarded_batches.step_answered(batch, step, outcome) {

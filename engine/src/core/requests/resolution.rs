@@ -6,6 +6,7 @@
 //! that the write is never executed. Only then is it sent again, with a new number. Its task stays
 //! unanswered meanwhile, so nothing of its pipeline passes it.
 
+use crate::command::Command;
 use crate::command::forward_tag::Resolution;
 use crate::core::Core;
 use crate::core::context::Context;
@@ -13,7 +14,7 @@ use crate::core::requests::forward::Sent;
 use crate::core::requests::tagged_writes::Doubt;
 use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task, TaskOutcome, skipped};
-use crate::{Outcome, Reply};
+use crate::{Outcome, Reply, SlotId};
 
 impl Core {
     /// Finds out what has become of a forwarded write that gets no answer. Without a tag nobody can
@@ -27,9 +28,11 @@ impl Core {
             return self.retry(task, None);
         }
         let Some(numbers) = numbers else { return leave_open(&mut self.ctx, &task, why) };
-        let number = numbers.start;
+        let (number, slots) = (numbers.start, bucket_slots(&self.ctx, &task.command));
+        let replies = vec![None; (numbers.end - number) as usize];
         self.tagged.doubt_bytes += task.size_bytes();
-        let doubt = Doubt { task, numbers, deadline, ask_at: 0, why: why.to_owned() };
+        let why = why.to_owned();
+        let doubt = Doubt { task, numbers, slots, replies, deadline, ask_at: 0, why };
         self.tagged.doubts.insert(number, doubt);
         self.ask_about(number);
     }
@@ -38,7 +41,7 @@ impl Core {
         let Some(doubt) = self.tagged.doubts.get_mut(&number) else { return };
         let (now, deadline, slot) = (self.ctx.ticks, doubt.deadline, doubt.task.command.slot());
         if deadline <= now {
-            return self.conclude(number, None);
+            return self.conclude(number, false);
         }
         // Questions are not to pile up among the commands that wait for a leader.
         if self.parked.holds(self.ctx.config.map.group_of_slot(slot)) && doubt.ask_at > 0 {
@@ -47,34 +50,48 @@ impl Core {
         // The answer is lost unnoticed if the link back is still down. A slow one counts too.
         doubt.ask_at = deadline.min(now + u64::from(self.ctx.config.forward_timeout_ticks) / 5);
         let numbers = doubt.numbers.clone();
-        self.route(self.tagged.question(&self.ctx, slot, numbers, deadline));
+        for slot in doubt.slots.clone() {
+            self.route(self.tagged.question(&self.ctx, slot, numbers.clone(), deadline));
+        }
     }
 
-    /// Handles the outcome of a `Resolve`.
-    pub(in crate::core) fn resolution_answered(&mut self, number: u64, outcome: TaskOutcome) {
+    /// Handles the outcome of a `Resolve` for the bucket of `slot`.
+    pub(in crate::core) fn resolution_answered(
+        &mut self,
+        number: u64,
+        slot: SlotId,
+        outcome: TaskOutcome,
+    ) {
         // One that only acknowledges has no doubt. If it fails, the receipts expire.
         let Some(doubt) = self.tagged.doubts.get_mut(&number) else { return };
-        let count = (doubt.numbers.end - doubt.numbers.start) as usize;
         match Resolution::parse(outcome.into_reply()) {
-            Some(Resolution::Known(replies)) if replies.len() == count => {
-                self.conclude(number, Some(replies));
+            Some(Resolution::Known(replies)) if replies.len() == doubt.replies.len() => {
+                for (known, reply) in doubt.replies.iter_mut().zip(replies) {
+                    *known = known.take().or(reply);
+                }
+                doubt.slots.retain(|&it| it != slot);
+                if doubt.slots.is_empty() {
+                    self.conclude(number, true);
+                }
             }
             Some(Resolution::Forgotten { floor }) => {
                 self.tagged.observe_floor(floor);
-                self.conclude(number, None);
+                self.conclude(number, false);
             }
             _ => doubt.ask_at = self.ctx.ticks + 1,
         }
     }
 
     /// Answers a write as its leader would have, or sends it again if none of it was executed.
-    fn conclude(&mut self, number: u64, replies: Option<Vec<Option<Reply>>>) {
-        let Doubt { task, numbers, why, .. } =
+    fn conclude(&mut self, number: u64, is_known: bool) {
+        let Doubt { task, numbers, mut replies, why, .. } =
             self.tagged.doubts.remove(&number).expect("the caller has seen it");
         self.tagged.doubt_bytes -= task.size_bytes();
-        let bytes = replies.iter().flatten().flatten().map(Reply::bytes).sum();
+        let bytes = replies.iter().flatten().map(Reply::bytes).sum();
         self.tagged.close(&self.ctx, task.command.slot(), &numbers, bytes);
-        let Some(mut replies) = replies else { return leave_open(&mut self.ctx, &task, &why) };
+        if !is_known {
+            return leave_open(&mut self.ctx, &task, &why);
+        }
         self.ctx.counters.forwards_resolved += 1;
         // The end of a batch that was not executed goes on as a shorter one.
         while replies.pop_if(|reply| reply.is_none()).is_some() {}
@@ -100,6 +117,17 @@ impl Core {
             self.route(task);
         }
     }
+}
+
+/// A slot of each bucket in which a forwarded write may have left receipts.
+fn bucket_slots(ctx: &Context, command: &Command) -> Vec<SlotId> {
+    if !command.op().is_batch() || planted(Bug::BatchResolvedInOneBucket) {
+        return vec![command.slot()];
+    }
+    let mut slots = Vec::from_iter(command.view().parts().map(|step| step.slot));
+    slots.sort_unstable();
+    slots.dedup_by_key(|slot| ctx.config.map.bucket_of(*slot));
+    slots
 }
 
 /// No core can tell whether the write will have been executed.

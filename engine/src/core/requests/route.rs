@@ -74,7 +74,7 @@ impl Core {
         let Some(here) = self.ctx.groups.get(group) else {
             return self.route_without_replica(group, is_passed_on, task);
         };
-        let leads = here.leads() && here.may_serve();
+        let leads = here.leads() && here.may_serve() && !here.is_closed();
         let reads_as_follower = !leads
             && access == Access::Read
             && follower_reads::is_wanted(&task)

@@ -105,6 +105,14 @@ impl Scans {
         }
     }
 
+    /// Keeps the buckets of a whole group covered in the groups that get them.
+    pub(in crate::core) fn group_splits(&mut self, ctx: &Context, id: GroupId) {
+        let group = &ctx.groups[id];
+        if let Some(led_at) = group.leads().then_some(ctx.ticks).or_else(|| group.led_at()) {
+            ctx.config.map.children_of(id).for_each(|it| _ = self.led_before.insert(it, led_at));
+        }
+    }
+
     /// Whether this core shows a group to a scan through its own port.
     pub(super) fn cover(&self, ctx: &Context, group: GroupId) -> bool {
         let led_at = ctx

@@ -16,7 +16,7 @@ use crate::planted::{Bug, planted};
 use crate::request::{Origin, Task};
 use crate::sorted::SortedMap;
 use crate::store::{RECEIPT_BYTES, RECEIPT_LIFE_MS};
-use crate::{BucketId, CoreAddr, CoreConfig, SlotId};
+use crate::{BucketId, CoreAddr, CoreConfig, Reply, SlotId};
 
 /// Low bits of a number, which count the writes of one millisecond.
 const COUNT_BITS: u32 = 20;
@@ -52,6 +52,10 @@ pub(in crate::core) struct TaggedWrites {
 pub(super) struct Doubt {
     pub(super) task: Task,
     pub(super) numbers: Range<u64>,
+    /// A slot of each bucket that has not answered.
+    pub(super) slots: Vec<SlotId>,
+    /// For each number, the reply that a bucket has had.
+    pub(super) replies: Vec<Option<Reply>>,
     pub(super) deadline: u64,
     /// The tick in which it is asked about again, unless an answer has ended the doubt.
     pub(super) ask_at: u64,
@@ -74,7 +78,7 @@ impl TaggedWrites {
             next_number: 1,
             clock_ms: 0,
             boot_ms: 0,
-            open: vec![VecDeque::new(); config.map.group_count() as usize],
+            open: vec![VecDeque::new(); config.map.shard_count() as usize],
             doubts: SortedMap::new(),
             doubt_bytes: 0,
             unreleased: SortedMap::new(),
@@ -110,6 +114,11 @@ impl TaggedWrites {
         }
         let tag = ForwardTag { sender: self.sender, number, acknowledged, term };
         Some((view.with_forward_tag(tag), number..self.next_number))
+    }
+
+    /// Whether the outcomes of all writes are known.
+    pub(in crate::core) fn is_idle(&self) -> bool {
+        self.open.iter().all(VecDeque::is_empty)
     }
 
     /// Lets the numbers of this core catch up with one of another.
@@ -179,7 +188,7 @@ impl TaggedWrites {
         deadline: u64,
     ) -> Task {
         let acknowledged = self.acknowledged(ctx.config.map.group_of_slot(slot));
-        let origin = Origin::Resolution { number: numbers.start };
+        let origin = Origin::Resolution { number: numbers.start, slot };
         let command = Resolve { sender: self.sender, numbers, acknowledged }.encode(slot);
         Task::new(origin, command, ctx.own_wall(), deadline)
     }

@@ -75,7 +75,7 @@ pub(in crate::core) struct ReadRounds {
 impl ReadRounds {
     /// `random` keeps rounds and epochs apart from those before a restart.
     pub(in crate::core) fn new(map: &Arc<ClusterMap>, random: u64) -> Self {
-        let (first, group_count) = ((random >> 1) + 1, map.group_count() + 1);
+        let (first, group_count) = ((random >> 1) + 1, map.shard_count() + 1);
         Self {
             map: Arc::clone(map),
             epoch: first,

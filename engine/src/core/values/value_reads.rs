@@ -16,7 +16,10 @@ impl Core {
         let Some(mut open) = ctx.reads.done(id) else { return };
         let located = open.wanted.located;
         let payload = record.and_then(|record| {
-            let payload = payload_of(&record).filter(|_| record.group() == open.group);
+            // A value stays where it is when its bucket goes to another group in a split.
+            let whole = |group| ctx.config.map.parent_of(group).unwrap_or(group);
+            let payload =
+                payload_of(&record).filter(|_| whole(record.group()) == whole(open.group));
             payload
                 .filter(|payload| open.wanted.slice(payload).is_some())
                 .cloned()

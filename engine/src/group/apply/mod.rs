@@ -60,7 +60,7 @@ impl Group {
         }
         self.proposals.rewind();
         turn.tally.applied += count as u64;
-        self.load.get_mut().elements += turn.tally.work + WORK_PER_TURN - work_end;
+        self.visits.count(|load| load.elements += turn.tally.work + WORK_PER_TURN - work_end);
         if count > 0 {
             self.backlog.forget_applied();
             self.raft.applied(self.applied());
@@ -77,7 +77,10 @@ impl Group {
         let is_written = |next: &Committed| self.backlog.locations().get(next.position).is_some();
         !self.blocked.is_full()
             && self.backlog.queue().front().is_some_and(|next| {
-                next.command.is_ok() && is_written(next) && !self.must_wait(next)
+                next.command.is_ok()
+                    && is_written(next)
+                    && !self.must_wait(next)
+                    && !self.stops_at(next)
             })
     }
 
@@ -126,10 +129,10 @@ impl Group {
         if is_stamped(&view) {
             self.time.note_stamp(term);
         }
-        if !matches!(view.op, Op::Clock | Op::Time | Op::Check) {
+        if !matches!(view.op, Op::Clock | Op::Time | Op::Check | Op::Split) {
             self.backups.note_write(index);
-            self.load.get_mut().entries += 1;
-            self.load.get_mut().bytes += command.payload().len() as u64;
+            let bytes = command.payload().len() as u64;
+            self.visits.count(|it| (it.entries, it.bytes) = (it.entries + 1, it.bytes + bytes));
         }
         match view.op {
             Op::Clock => return self.sweep(index, clock, view.sweep_limit(), turn),
@@ -155,6 +158,8 @@ impl Group {
                 return self.leave_receipts(&view, index, clock, turn);
             }
             Op::Check => return self.check_applied(index, turn),
+            // The core has split the group by now, or this replica has never been whole.
+            Op::Split => return,
             _ => {}
         }
         if view.op.is_two_phase() && view.op != Op::Decide {

@@ -9,7 +9,7 @@ const KEPT_CAPACITY: usize = 4096;
 
 /// Locations of consecutive entries. An entry is known by its term as well: another may have
 /// stood at its index before.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct EntryLocations {
     first: LogIndex,
     locations: VecDeque<(Term, LogLocation)>,

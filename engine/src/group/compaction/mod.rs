@@ -25,6 +25,8 @@ pub(crate) struct Compaction {
     /// The log on disk starts after this, or will; consensus follows once it is applied.
     purged: LogIndex,
     retention: LogRetention,
+    /// Recovery needs this log for the groups that have split from it, so nothing of it goes.
+    is_shared: bool,
 }
 
 /// Whether the files of its group are those of this replica.
@@ -46,7 +48,21 @@ impl Compaction {
             released: BatchSeq::default(),
             purged: LogIndex::ZERO,
             retention: LogRetention::default(),
+            is_shared: false,
         }
+    }
+
+    pub(crate) const fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    pub(crate) fn set_shared(&mut self, is_shared: bool) {
+        self.is_shared = is_shared && !planted(Bug::SplitLogReleased);
+    }
+
+    /// Forgets the buckets that leave in a split. `stays` has an item for each bucket.
+    pub(super) fn keep_buckets(&mut self, mut stays: impl Iterator<Item = bool>) {
+        self.snapshots.retain(|_| stays.next() == Some(true));
     }
 
     /// Makes the files this replica's own from a checkpoint on. Returns whether they were void, so
@@ -140,7 +156,7 @@ impl Compaction {
     ) -> Option<BatchSeq> {
         let own = self.received_from().into_iter().chain(self.divergence_batch());
         let needed = own.chain(others).min().unwrap_or(next_batch);
-        if needed <= self.released {
+        if needed <= self.released || self.is_shared {
             return None;
         }
         self.released = needed;

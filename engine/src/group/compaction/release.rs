@@ -14,7 +14,7 @@ impl Group {
     /// Forgets entries up to [`Self::compaction_point`]. Returns whether there were any.
     pub(crate) fn compact(&mut self, config: Option<&CoreConfig>, state: &mut StateQueue) -> bool {
         let index = self.compaction_point(config);
-        if index <= self.raft.base().index {
+        if index <= self.raft.base().index || self.compaction.is_shared() {
             return false;
         }
         self.raft.compact(index);

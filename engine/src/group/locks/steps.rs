@@ -28,7 +28,8 @@ impl Group {
     #[inline(always)]
     pub(crate) fn admit(&self, task: &Task, clocks: &Clocks) -> Admission {
         let is_known = self.knows_locks() || planted(Bug::NewLeaderWritesAtOnce);
-        if !is_known || self.backups.is_paused() || self.holds_command_before(task) {
+        let is_paused = self.backups.is_paused() || self.is_closed();
+        if !is_known || is_paused || self.holds_command_before(task) {
             return Admission::Waits;
         }
         if self.locks.latches.hold_up(&task.command.view())

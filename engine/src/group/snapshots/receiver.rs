@@ -10,6 +10,7 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId, Raft, SnapshotPiece};
 use crate::BucketId;
 use crate::group::snapshots::held_buckets::Held;
 use crate::group::turn::{Tally, Turn};
+use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{Items, Piece, PieceValue, SnapshotBuilder, without_long_values};
 use crate::snapshot::state_queue::{Install, Mark};
 use crate::store::{Bucket, DropQueue, LogClock, SMALL_VALUE_BYTES, Store};
@@ -121,7 +122,7 @@ impl SnapshotReceiver {
         turn.state.mark(Mark::Pieces { group, from, base, next_piece, round });
         let is_whole = incoming.buckets_done == store.buckets().len()
             || store.buckets().iter().all(|bucket| bucket.base.index >= base.index);
-        if piece.done && is_whole {
+        if piece.done && (is_whole || planted(Bug::WholeReplicaTakesShard)) {
             let (clock, membership) = (incoming.clock, piece.membership);
             let install = Install { group, from, base, membership, round, clock };
             turn.state.mark(Mark::Received(install));
@@ -234,7 +235,9 @@ impl SnapshotReceiver {
                 turn.state.end_bucket(self.group, bucket.0, index);
                 received = Received::Bucket(Box::new(arrived));
             }
-            Piece::Base { .. } | Piece::Standing(_) | Piece::Skipped(_) => return None,
+            Piece::Base { .. } | Piece::Standing(_) | Piece::Skipped(_) | Piece::Split(_) => {
+                return None;
+            }
         }
         let incoming = self.incoming.as_mut()?;
         incoming.next_piece += 1;

@@ -197,6 +197,15 @@ impl SnapshotSender {
         ended
     }
 
+    /// Has all transfers begin again, because the group is about to lose buckets.
+    pub(in crate::group) fn restart(&mut self, store: &mut Store, drops: &mut DropQueue) {
+        for (&to, outgoing) in self.outgoing.iter_mut() {
+            outgoing.end(store, drops);
+            *outgoing = Outgoing { base: outgoing.base, failed: true, ..Outgoing::default() };
+            self.resumable.push(to);
+        }
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.outgoing.is_empty()
     }

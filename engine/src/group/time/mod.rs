@@ -118,6 +118,17 @@ struct Running {
 }
 
 impl LogTime {
+    /// The time of a group that begins in `term` with buckets of this one. What a later leader has
+    /// told would pass for that of the new group's leader.
+    pub(super) fn for_child(&self, term: Term) -> Self {
+        let Running { term: told_in, log, since, .. } = self.running;
+        let running = match told_in <= term {
+            true => Running { term: told_in, log, since, ..Running::default() },
+            false => Running::default(),
+        };
+        Self { running, changed_at: self.changed_at, ..Self::new(self.stamped_in) }
+    }
+
     /// For a replica whose last applied entry is of this term.
     pub(super) fn new(stamped_in: Term) -> Self {
         Self { stamped_in, ..Self::default() }

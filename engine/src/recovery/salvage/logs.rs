@@ -17,6 +17,8 @@ pub type ReadRecord<'a> = dyn FnMut(usize, LogLocation) -> Option<Record> + 'a;
 
 /// The log of one replica.
 pub(super) struct Replica {
+    /// The group in its records.
+    pub(super) group: GroupId,
     pub(super) directory: usize,
     pub(super) node: NodeId,
     /// It is neither damaged nor being filled, but may be an old copy.
@@ -29,6 +31,11 @@ pub(super) struct Replica {
 }
 
 impl Replica {
+    /// A copy without snapshots, whose log ends with this entry at the latest.
+    pub(super) fn up_to(&self, last: LogIndex) -> Self {
+        Self { log: self.log.up_to(last), ..*self }
+    }
+
     fn last(&self) -> LogPosition {
         let index = self.log.last;
         self.log.term_of(index).map_or(self.log.base, |term| LogPosition { term, index })
@@ -48,7 +55,6 @@ impl Replica {
 
 /// The joined log of a shard.
 pub(super) struct Logs {
-    group: GroupId,
     /// The one that gives the end of the log comes first.
     replicas: Vec<Replica>,
     /// The last entry.
@@ -61,11 +67,7 @@ pub(super) struct Logs {
 
 impl Logs {
     /// `known` are the entries that snapshots show to be committed. Panics without a replica.
-    pub(super) fn join(
-        group: GroupId,
-        mut replicas: Vec<Replica>,
-        mut known: BTreeSet<LogPosition>,
-    ) -> Self {
+    pub(super) fn join(mut replicas: Vec<Replica>, mut known: BTreeSet<LogPosition>) -> Self {
         known.extend(replicas.iter().map(|it| it.log.base));
         replicas.sort_by_key(|it| Reverse((it.is_intact, it.last())));
         let membership = replicas[0].membership();
@@ -75,7 +77,7 @@ impl Logs {
             replicas.sort_by_key(|it| Reverse(it.last()));
         }
         let end = known.last().copied().unwrap_or_default();
-        let mut logs = Self { group, replicas: Vec::new(), end, commit: end.index, unheard };
+        let mut logs = Self { replicas: Vec::new(), end, commit: end.index, unheard };
         let mut has_end = false;
         for mut replica in replicas {
             let last = replica.last();
@@ -162,7 +164,7 @@ impl Logs {
                 return None;
             };
             // The location of a lost entry is only approximate.
-            let is_it = group == self.group && entry.position() == at;
+            let is_it = group == replica.group && entry.position() == at;
             is_it.then_some((replica.directory, location, entry))
         })
     }

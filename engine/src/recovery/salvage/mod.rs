@@ -15,19 +15,22 @@ mod logs;
 mod replay;
 mod report;
 mod shard;
+mod split;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coracle_control::Grouping;
 use coracle_raft::GroupId;
 
 use self::history::History;
 pub use self::logs::ReadRecord;
 use self::report::TRANSACTIONS_MAX;
 pub use self::report::{Doubt, Reason, Report, Shard, Transaction};
-use self::shard::Candidates;
 pub use self::shard::TakeRecord;
+use self::shard::{Candidates, Origin};
+use self::split::Parent;
 use crate::recovery::Recovery;
 use crate::{ClusterMap, CoreId};
 
@@ -36,6 +39,7 @@ pub struct Salvage {
     map: ClusterMap,
     part_count: u16,
     candidates: BTreeMap<GroupId, Candidates>,
+    parents: BTreeMap<GroupId, Parent>,
     shards: BTreeMap<GroupId, shard::Shard>,
     history: History,
 }
@@ -44,15 +48,44 @@ impl Salvage {
     /// Begins a salvage in which shard `s` belongs to part `s % part_count`. In each directory, one
     /// core must have all shards of a part.
     pub fn new(part_count: u16, map: ClusterMap) -> Self {
-        let (candidates, shards) = (BTreeMap::new(), BTreeMap::new());
-        Self { map, part_count, candidates, shards, history: History::default() }
+        let (candidates, parents, shards, history) = Default::default();
+        Self { map: Self::layout(map), part_count, candidates, parents, shards, history }
+    }
+
+    /// The layout whose groups are salvaged. Once a split is asked for, it may have happened.
+    pub fn layout(map: ClusterMap) -> ClusterMap {
+        let is_whole = map.grouping() == Grouping::Whole;
+        map.grouped(is_whole)
     }
 
     /// Takes the replicas of one part of a directory. Of snapshots it keeps only those that are
     /// better than the ones so far. The parts of a log around a hole come as two recoveries.
     pub fn add(&mut self, part: CoreId, directory: usize, mut recovery: Recovery) {
-        for id in self.shards_of(part) {
-            self.candidates.entry(id).or_default().add(id, directory, &mut recovery);
+        let origin = Origin { directory, is_whole: self.map.is_whole() || recovery.starts_whole() };
+        let children = Vec::from_iter(self.shards_of(part).filter(|_| !self.map.is_whole()));
+        let parents = BTreeSet::from_iter(children.iter().filter_map(|&it| self.map.parent_of(it)));
+        for id in parents {
+            let Some((replica, _, trust)) = shard::judge(id, origin, &recovery) else { continue };
+            let log = recovery.groups.get_mut(&id).expect("it was judged");
+            let has_others = log.split_at.is_some() || origin.is_whole;
+            self.parents.entry(id).or_default().replicas.extend(has_others.then_some(replica));
+            for (bucket, found) in std::mem::take(&mut log.buckets) {
+                match self.map.group_of(bucket) {
+                    shard if shard == id => _ = log.buckets.insert(bucket, found),
+                    shard if children.contains(&shard) => {
+                        let candidates = self.candidates.entry(shard).or_default();
+                        candidates.add_bucket(trust, directory, found.bucket);
+                    }
+                    _ => {}
+                }
+            }
+        }
+        // The new groups are judged by the records of the whole one, so that is taken out last.
+        for id in Vec::from_iter(self.shards_of(part)).into_iter().rev() {
+            // A group that has split is judged by its own buckets.
+            let is_whole = self.map.is_whole() || self.map.parent_of(id).is_some();
+            let origin = Origin { is_whole, ..origin };
+            self.candidates.entry(id).or_default().add(id, origin, &mut recovery);
         }
     }
 
@@ -67,11 +100,15 @@ impl Salvage {
         take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
         for id in self.shards_of(core) {
-            let found = self.candidates.remove(&id).unwrap_or_default();
+            let mut found = self.candidates.remove(&id).unwrap_or_default();
+            if let Some(parent) = self.map.parent_of(id).and_then(|it| self.parents.get_mut(&it)) {
+                found.add_parent(parent, self.map.buckets_of(id).count(), read);
+            }
             let shard =
                 shard::Shard::extract((id, &self.map), found, &mut self.history, read, take);
             self.shards.insert(id, shard?);
         }
+        self.parents.clear();
         Ok(())
     }
 
@@ -93,7 +130,7 @@ impl Salvage {
         take: &mut TakeRecord<'_, E>,
     ) -> Result<(), E> {
         let mut shards = self.shards.values_mut();
-        shards.try_for_each(|shard| shard.repair(directory, &mut recovery, read, take))
+        shards.try_for_each(|shard| shard.repair((directory, &self.map), &mut recovery, read, take))
     }
 
     /// Decides the open transactions, and gives out their keys.

@@ -27,6 +27,8 @@ use crate::{ClusterMap, SlotId, execute};
 /// The keys of a shard while its log is applied.
 pub(super) struct Replay {
     group: GroupId,
+    /// The group in whose records the values from before a split are.
+    parent: GroupId,
     pub(super) store: Store,
     /// For each bucket, the directory to which the locations of its values refer.
     pub(super) sources: Vec<usize>,
@@ -40,6 +42,7 @@ pub(super) struct Replay {
     pub(super) has_gaps: bool,
     /// The first entry that this version does not understand.
     pub(super) unknown: Option<LogIndex>,
+    is_whole: bool,
     /// Unix time of the last entry that has one.
     pub(super) time_ms: u64,
     /// The staged transactions that may lack pieces. They are aborted here whatever their outcome,
@@ -56,6 +59,7 @@ impl Replay {
         let store = Store::new(group, map, &hasher);
         Self {
             group,
+            parent: map.parent_of(group).unwrap_or(group),
             sources: vec![directory; store.buckets().len()],
             store,
             cache: Cache::new(0, hasher),
@@ -63,6 +67,7 @@ impl Replay {
             lost: None,
             has_gaps: false,
             unknown: None,
+            is_whole: map.is_whole(),
             time_ms: 0,
             partial: BTreeSet::new(),
             counted: BTreeMap::new(),
@@ -98,7 +103,9 @@ impl Replay {
                 Some((_, _, entry)) if entry.kind != EntryKind::Command => {}
                 Some((directory, location, entry)) => {
                     let position = entry.position();
-                    let Some(command) = Command::parse(entry.payload) else {
+                    // The other shards of a whole group go on elsewhere.
+                    let goes_on = |it: &Command| it.op() != Op::Split || !self.is_whole;
+                    let Some(command) = Command::parse(entry.payload).filter(goes_on) else {
                         self.unknown = Some(index);
                         break;
                     };
@@ -156,7 +163,7 @@ impl Replay {
             (Op::Time, _) if clock.wall() < before.wall() => {
                 buckets.for_each(|it| self.store.sweep(it, index, before, usize::MAX, events));
             }
-            (Op::Time | Op::Check, _) => {}
+            (Op::Time | Op::Check | Op::Split, _) => {}
             (Op::Flush, None) => self.store.flush(index, drops),
             (Op::Flush, Some(database)) => {
                 buckets
@@ -290,9 +297,10 @@ impl Replay {
     /// The payload of the record with a value.
     fn load(&self, wanted: &Wanted, read: &mut ReadRecord<'_>) -> Option<Payload> {
         let source = self.sources[self.store.index_of_slot(SlotId::of_key(&wanted.key))?];
+        let is_own = |group| group == self.group || group == self.parent;
         let payload = match read(source, wanted.located.location)? {
-            Record::Entry { group, entry } if group == self.group => entry.payload,
-            Record::Value { group, payload } if group == self.group => payload,
+            Record::Entry { group, entry } if is_own(group) => entry.payload,
+            Record::Value { group, payload } if is_own(group) => payload,
             _ => return None,
         };
         wanted.slice(&payload).is_some().then_some(payload)

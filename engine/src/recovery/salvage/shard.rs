@@ -11,6 +11,7 @@ use super::history::{Coverage, History};
 use super::logs::{Logs, ReadRecord, Replica};
 use super::replay::Replay;
 use super::report::{self, Doubt, KEYS_MAX};
+use super::split::Parent;
 use crate::command::hold_tag::Fate;
 use crate::command::transaction_id::TransactionId;
 use crate::execute::collections::hash_holds::to_hashes;
@@ -27,12 +28,19 @@ pub type TakeRecord<'a, E> = dyn FnMut(Record) -> Result<(), E> + 'a;
 
 /// How far the snapshots of a replica are trusted, most first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Trust {
+pub(super) enum Trust {
     Intact,
     /// The replica was damaged, removed or being filled, and may have forgotten a divergence.
     Remains,
     Undecided,
     Diverged,
+}
+
+/// The directory of a recovery, and whether its core would start whole.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    pub(super) directory: usize,
+    pub(super) is_whole: bool,
 }
 
 /// What the directories hold of a shard.
@@ -41,6 +49,8 @@ pub(super) struct Candidates {
     replicas: Vec<Replica>,
     /// The newest snapshot of each bucket for each degree of trust, with its directory.
     buckets: BTreeMap<BucketId, BTreeMap<Trust, (usize, Bucket)>>,
+    /// Those with a snapshot of this group, and not only of the one that it has split from.
+    own_buckets: BTreeSet<BucketId>,
     committed: BTreeSet<LogPosition>,
     damaged: BTreeMap<usize, String>,
     diverged: Vec<usize>,
@@ -48,41 +58,76 @@ pub(super) struct Candidates {
 
 impl Candidates {
     /// Takes the replica out of a recovery, whether or not a node would use it.
-    pub(super) fn add(&mut self, id: GroupId, directory: usize, recovery: &mut Recovery) {
-        let Some(mut log) = recovery.groups.remove(&id) else { return };
-        let (node, segment) = (recovery.addr.node, recovery.last_segment);
-        let is_filled = log.hard_state.vote != HardState::FORGOTTEN.vote;
-        let contradiction = || log.contradiction(id, &recovery.map, node, segment);
-        let damage = recovery.damaged.remove(&id).or_else(|| contradiction().filter(|_| is_filled));
-        let is_intact = is_filled && damage.is_none() && log.hard_state != HardState::default();
+    pub(super) fn add(&mut self, id: GroupId, origin: Origin, recovery: &mut Recovery) {
+        let Some((replica, damage, trust)) = judge(id, origin, recovery) else { return };
+        let directory = origin.directory;
         if let Some(why) = damage {
             self.damaged.entry(directory).or_insert(why);
         }
-        let trust = match log.consistency.standing {
-            Standing::Agreed if is_intact => Trust::Intact,
-            Standing::Agreed => Trust::Remains,
-            Standing::Undecided => Trust::Undecided,
-            Standing::Diverged => Trust::Diverged,
-        };
         self.diverged.extend((trust >= Trust::Undecided).then_some(directory));
-        for (id, found) in mem::take(&mut log.buckets) {
-            let (base, kept) = (found.bucket.base, self.buckets.entry(id).or_default());
-            self.committed.insert(base);
-            if kept.get(&trust).is_none_or(|(_, other)| other.base < base) {
-                kept.insert(trust, (directory, found.bucket));
-            }
+        let found = recovery.groups.remove(&id).map(|log| log.buckets).unwrap_or_default();
+        for (id, found) in found {
+            self.own_buckets.insert(id);
+            self.add_bucket(trust, directory, found.bucket);
         }
-        log.tail.clear();
-        let (is_sound, is_intact) = (is_intact, is_intact && !recovery.is_old_copy);
-        self.replicas.push(Replica {
-            directory,
-            node,
-            is_sound,
-            is_intact,
-            log,
-            used_to: LogIndex::ZERO,
-        });
+        self.replicas.push(replica);
     }
+
+    pub(super) fn add_bucket(&mut self, trust: Trust, directory: usize, bucket: Bucket) {
+        let kept = self.buckets.entry(bucket.id).or_default();
+        self.committed.insert(bucket.base);
+        if kept.get(&trust).is_none_or(|(_, other)| other.base < bucket.base) {
+            kept.insert(trust, (directory, bucket));
+        }
+    }
+
+    /// Adds the log from before the split, unless all `bucket_count` buckets have snapshots from
+    /// after it.
+    pub(super) fn add_parent(
+        &mut self,
+        parent: &mut Parent,
+        bucket_count: usize,
+        read: &mut ReadRecord<'_>,
+    ) {
+        if self.own_buckets.len() == bucket_count {
+            return;
+        }
+        for mut replica in parent.logs(!self.replicas.is_empty(), read) {
+            // What a directory has acknowledged since is in its own replica.
+            replica.is_intact &= self.replicas.iter().all(|it| it.directory != replica.directory);
+            self.replicas.push(replica);
+        }
+    }
+}
+
+/// The log of a directory's replica, its damage, and how far its snapshots are trusted.
+pub(super) fn judge(
+    id: GroupId,
+    Origin { directory, is_whole }: Origin,
+    recovery: &Recovery,
+) -> Option<(Replica, Option<String>, Trust)> {
+    let log = recovery.groups.get(&id)?;
+    let is_filled = log.hard_state.vote != HardState::FORGOTTEN.vote;
+    let contradiction = || recovery.contradiction(id, log, is_whole);
+    let damage =
+        recovery.damaged.get(&id).cloned().or_else(|| contradiction().filter(|_| is_filled));
+    let is_sound = is_filled && damage.is_none() && log.hard_state != HardState::default();
+    let trust = match log.consistency.standing {
+        Standing::Agreed if is_sound => Trust::Intact,
+        Standing::Agreed => Trust::Remains,
+        Standing::Undecided => Trust::Undecided,
+        Standing::Diverged => Trust::Diverged,
+    };
+    let replica = Replica {
+        group: id,
+        directory,
+        node: recovery.addr.node,
+        is_sound,
+        is_intact: is_sound && !recovery.is_old_copy,
+        log: log.up_to(log.last),
+        used_to: LogIndex::ZERO,
+    };
+    Some((replica, damage, trust))
 }
 
 /// A shard whose keys have been given out, except for those that are locked or unreadable.
@@ -105,7 +150,7 @@ impl Shard {
         read: &mut ReadRecord<'_>,
         take: &mut TakeRecord<'_, E>,
     ) -> Result<Self, E> {
-        let Candidates { replicas, buckets, committed, damaged, diverged } = candidates;
+        let Candidates { replicas, buckets, committed, damaged, diverged, .. } = candidates;
         let mut shard = Self {
             id,
             logs: None,
@@ -118,7 +163,7 @@ impl Shard {
             shard.report.doubts.push(Doubt::Missing);
             return Ok(shard);
         }
-        let logs = Logs::join(id, replicas, committed);
+        let logs = Logs::join(replicas, committed);
         let doubts = &mut shard.report.doubts;
         doubts.extend(logs.unheard.clone().map(Doubt::Unheard));
         if !logs.has_sound_replica() {
@@ -196,7 +241,7 @@ impl Shard {
     /// unreadable.
     pub(super) fn repair<E>(
         &mut self,
-        directory: usize,
+        (directory, map): (usize, &ClusterMap),
         recovery: &mut Recovery,
         read: &mut ReadRecord<'_>,
         take: &mut TakeRecord<'_, E>,
@@ -204,7 +249,7 @@ impl Shard {
         let Some((logs, found)) = self.logs.as_ref().zip(recovery.groups.remove(&self.id)) else {
             return Ok(());
         };
-        let mut replay = Replay::new(self.id, &recovery.map, directory);
+        let mut replay = Replay::new(self.id, map, directory);
         found.buckets.into_iter().for_each(|(_, it)| replay.install(directory, it.bucket));
         replay.run(logs, &mut History::default(), read);
         let is_sound = found.consistency.standing == Standing::Agreed && replay.lost.is_none();

@@ -99,6 +99,7 @@ impl Disk {
         let log = recovery.groups.remove(&group).expect("a log");
         let used_to = LogIndex::ZERO;
         let replica = logs::Replica {
+            group,
             is_sound: true,
             directory: 0,
             node: NodeId::new(1),
@@ -106,10 +107,8 @@ impl Disk {
             log,
             used_to,
         };
-        let (logs, mut replay) = (
-            logs::Logs::join(group, vec![replica], BTreeSet::new()),
-            Replay::new(group, &map(), 0),
-        );
+        let (logs, mut replay) =
+            (logs::Logs::join(vec![replica], BTreeSet::new()), Replay::new(group, &map(), 0));
         replay.run(&logs, &mut History::default(), &mut |_, at| self.read(at));
         for bucket in replay.store.buckets() {
             let (at, clock) = (logs.end, replay.clock());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 
-use coracle_engine::{Barrier, Core, EventBatch, EventClasses, EventFilter};
+use coracle_engine::{Barrier, ClusterMap, Core, EventBatch, EventClasses, EventFilter};
 use coracle_raft::GroupId;
 
 /// A feed goes on for so long after its last client, as the next one often follows.
@@ -130,6 +130,13 @@ impl Feeds {
         };
         let shards = shards.into_iter().filter_map(begin).collect();
         Wait { shards, until_ms: self.now_ms + patience_ms }
+    }
+
+    /// Takes over the feeds that the core has made for the groups of a split.
+    pub(crate) fn regroup(&mut self, map: &ClusterMap) {
+        for (parent, barrier) in self.tracked.clone() {
+            self.tracked.extend(map.children_of(parent).map(|child| (child, barrier)));
+        }
     }
 
     pub(crate) fn tracked(&self) -> impl ExactSizeIterator<Item = GroupId> {

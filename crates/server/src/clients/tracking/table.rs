@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::RandomState;
 use std::ops::Bound::{Included, Unbounded};
 
+use coracle_engine::ClusterMap;
 use coracle_raft::GroupId;
 use indexmap::IndexMap;
 
@@ -66,6 +67,12 @@ pub(crate) struct Tracking {
 }
 
 impl Tracking {
+    /// The keys of a whole group may be in any of the groups that it has split into.
+    pub(crate) fn regroup(&mut self, map: &ClusterMap) {
+        let children = Vec::from_iter(self.shards.iter().flat_map(|&it| map.children_of(it)));
+        self.shards.extend(children);
+    }
+
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ..Self::default() }
     }

@@ -131,21 +131,22 @@ fn validation_names_the_value_and_the_limits() {
 #[test]
 fn without_a_table_no_colocated_database_is_split() {
     let config = from("cores = [0, 1, 2]", Flags::default(), &[]).expect("valid");
-    assert_eq!(config.map.group_count(), 64);
+    assert_eq!((config.map.shard_count(), config.map.group_count()), (64, 3));
 }
 
 #[test]
 fn counts_have_two_names_and_defaults_that_fit() {
     let cases = [
-        ("", 1024, 64),
-        ("cores = [0, 1, 2]", 1024, 66),
-        ("shards = 16", 16, 16),
-        ("shards = 32\ngroups = 4", 32, 4),
-        ("bucket_count = 32\nshard_count = 4\ngroups = 4", 32, 4),
+        ("", (1024, 64, 1)),
+        ("cores = [0, 1, 2]", (1024, 66, 3)),
+        ("shard_count = 64", (1024, 64, 64)),
+        ("shards = 16", (16, 16, 1)),
+        ("shards = 32\ngroups = 4", (32, 4, 4)),
+        ("bucket_count = 32\nshard_count = 4\ngroups = 4", (32, 4, 4)),
     ];
-    for (extra, buckets, shards) in cases {
+    for (extra, counts) in cases {
         let map = minimal(extra).expect(extra).map;
-        assert_eq!((map.bucket_count(), map.group_count()), (buckets, shards), "{extra}");
+        assert_eq!((map.bucket_count(), map.shard_count(), map.group_count()), counts, "{extra}");
     }
 }
 

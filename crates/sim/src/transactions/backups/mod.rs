@@ -7,6 +7,7 @@ pub(super) mod copier;
 mod pass;
 mod reads;
 
+use coracle_control::Grouping;
 use coracle_engine::backup::{Cut, Lost, Pages, ViewHead, Words, first_slots, open};
 use coracle_engine::{Reply, Via};
 
@@ -123,7 +124,7 @@ impl World {
                 return Err(self.failure("backups", format!("{view:?} stays for ever")));
             }
         }
-        self.exchange(client, Cut::new(&self.map).marks(ENDLESS_PAUSE_MS)).map(drop)
+        self.exchange(client, self.cut().marks(ENDLESS_PAUSE_MS)).map(drop)
     }
 
     fn copier(&mut self, client: usize) -> &mut Copier {
@@ -202,7 +203,7 @@ impl World {
     /// Takes the replies to a whole round, and begins the next one.
     fn next_round(&mut self, client: usize, copier: &mut Copier) -> Step {
         let Round { replies, call_ns, return_ns, .. } = std::mem::take(&mut copier.round);
-        let (replies, cut) = (Vec::from_iter(replies.into_values()), Cut::new(&self.map));
+        let (replies, cut) = (Vec::from_iter(replies.into_values()), self.cut());
         let is_careless = self.faulty && copier.rng.chance(0.05);
         let (mut pass, times) = match std::mem::replace(&mut copier.stage, Stage::Resting) {
             Stage::Resting => {
@@ -229,12 +230,17 @@ impl World {
                 }
                 return Ok(());
             }
-            Stage::Sealing(call_ns, marks) => match Cut::views(&marks, &replies) {
+            Stage::Sealing(call_ns, marks) => match cut.views(&marks, &replies) {
                 Ok(views) => (Pass::new(views), Some((call_ns, return_ns))),
                 Err((lost, ends)) => {
                     self.counters.cuts_lost += 1;
                     copier.begin(Stage::Resting, ends);
-                    return self.expect_error(&lost, &[marks, replies].concat());
+                    let is_outdated = self.invariants.configuration().grouping > Grouping::Whole;
+                    let all = [marks, replies].concat();
+                    if is_outdated && !all.iter().any(|it| matches!(it, Reply::Error(_))) {
+                        return Ok(());
+                    }
+                    return self.expect_error(&lost, &all);
                 }
             },
             Stage::Reading(mut pass, times) => match pass.take(&replies[0], &mut copier.parts) {
@@ -279,8 +285,14 @@ impl World {
             let slot = *rng.pick(&first_slots(&self.map));
             copier.begin(Stage::Opening, vec![open(slot)]);
         } else {
-            copier.begin(Stage::Probing, Cut::new(&self.map).probes());
+            copier.begin(Stage::Probing, self.cut().probes());
         }
+    }
+
+    /// By the newest configuration, which the cores may be ahead of.
+    fn cut(&self) -> Cut {
+        let is_whole = self.invariants.configuration().grouping != Grouping::Split;
+        Cut::new(&self.map.clone().grouped(is_whole))
     }
 
     fn expect_stop(&self, stop: Stop, is_cut: bool, replies: &[Reply]) -> Step {

@@ -69,7 +69,8 @@ impl Nodes {
     }
 
     /// Names are spread over the nodes. The first goes to the node that will lead database 100,
-    /// the second to that of database 101, and so on, which saves their clients a hop.
+    /// the second to that of database 101, and so on, which saves their clients a hop. A leader
+    /// that follows the clients keeps them: a master moves only when it fails.
     fn successor(&self, ctx: &Context, name: usize, old: Option<NodeId>) -> Option<NodeId> {
         if appoints_itself() && old.is_some() {
             return Some(ctx.config.addr.node);
@@ -81,8 +82,8 @@ impl Nodes {
             (
                 Reverse((report.readiness, report.reach)),
                 map.leaving().contains(&node),
-                others.filter(|it| it.1.node == node).count(),
-                map.preferred_leader(shard) != node,
+                others.filter(|it| it.1.node == node && map.group_count() > 1).count(),
+                map.preferred_leader(shard) != node && !map.follows_clients(shard),
                 ctx.current_leader(shard) != Some(node),
                 map.replicas(shard).all(|it| it != node),
                 succession(ctx, shard, node),

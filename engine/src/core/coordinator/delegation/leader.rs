@@ -41,10 +41,11 @@ impl Core {
         // A right that the sender knows to be revoked must not be used here.
         let knows_users = coordinator.shared.users_version >= users_version;
         let is_ready = coordinator.has_room_for_guests(ctx);
+        let is_run = commands.len() > 1 && !commands.iter().all(Command::is_transaction);
         let queued = |mut command: Command| {
             command.measure();
             let fits = command.size() == Size::Small && (knows_users || !command.has_script());
-            let names = names(&command, ctx);
+            let names = names(&command, is_run, ctx);
             let task = Task {
                 follows: task.follows,
                 ..Task::new(Origin::Delegated(id), command, task.at, ctx.deadline())

@@ -47,6 +47,10 @@ pub(super) enum Progress {
 }
 
 impl Delegations {
+    pub(in crate::core::coordinator) fn open_count(&self) -> usize {
+        self.open.len()
+    }
+
     pub(in crate::core::coordinator) const fn has_texts(&self) -> bool {
         !self.texts.is_empty()
     }

@@ -152,6 +152,11 @@ impl Keyspace {
         self.waits.begin(ctx, self.next, origin, command, written)
     }
 
+    /// Whether no command is under way, `WAIT` apart.
+    pub(in crate::core) fn is_idle(&self) -> bool {
+        self.open.is_empty()
+    }
+
     fn has_room_for_keys(&self) -> bool {
         let gathers = |open: &&Open| matches!(&open.work, Work::Keys(it) if it.dice.is_none());
         let count = self.open.values().filter(gathers).count();
@@ -418,22 +423,22 @@ impl Keyspace {
             _ => return Next::Wait,
         };
         let Some(cursor) = cursor else { return Next::Wait };
-        let group = ctx.config.map.group_of_slot(cursor.slot);
-        if open.origin.is_ordered() && outages::is_down(ctx, group) {
+        let (map, span) = (&ctx.config.map, ctx.config.map.span_of(cursor.slot));
+        if open.origin.is_ordered() && outages::is_down(ctx, map.group_of_span(span)) {
             return Next::Done(not_served());
         }
         let (header, database) = (open.header(Op::Scan, cursor.slot), open.database);
         let (Work::Scan(gathering, _) | Work::Keys(gathering)) = &mut open.work else {
             return Next::Wait;
         };
-        gathering.awaited = Some(group);
-        if gathering.parts.has_answer(group) {
+        gathering.awaited = Some(span);
+        if gathering.parts.has_answer(span) {
             return self.take_part(ctx, open);
         }
-        let later = groups_of(ctx, database, via).filter(|&later| later > group).take(width);
-        let later =
-            later.map(|it| (it, Cursor { slot: ctx.config.map.first_slot(it), position: 0 }));
-        let new = [(group, cursor)].into_iter().chain(later).filter(|it| gathering.parts.ask(it.0));
+        let later = map.spans().skip(span.get() as usize + 1).take(width);
+        let later = later.map(|it| (it, Cursor { slot: map.first_slot(it), position: 0 }));
+        let later = later.take_while(|it| it.1.slot.get() < database.slots().end);
+        let new = [(span, cursor)].into_iter().chain(later).filter(|it| gathering.parts.ask(it.0));
         let parts = Vec::from_iter(new.map(|(group, Cursor { slot, position })| {
             let (mut header, position, count) =
                 (header, position.to_le_bytes(), count.to_le_bytes());
@@ -459,13 +464,10 @@ impl Keyspace {
             Work::Scan(..) => self.scans.cover(ctx, group),
             _ => ctx.groups.are_led(group),
         };
-        let first = ctx.config.map.group_of_slot(cursor.slot);
-        if covers(first) {
-            return Some(cursor);
-        }
-        let later = first.get() + 1..ctx.config.map.group_count();
-        let group = later.map(GroupId::new).find(|&group| covers(group))?;
-        Cursor::at_slot(ctx.config.map.slots_of(group).start)
+        let (map, first) = (&ctx.config.map, ctx.config.map.span_of(cursor.slot));
+        let span =
+            map.spans().skip(first.get() as usize).find(|&it| covers(map.group_of_span(it)))?;
+        if span == first { Some(cursor) } else { Cursor::at_slot(map.slots_of(span).start) }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::command::{self, Command};
 use crate::core::context::Context;
 use crate::core::requests::keyspace::step::Step;
 use crate::request::{Origin, TaskOutcome};
-use crate::{ClientId, Reply, WallMillis};
+use crate::{ClientId, ClusterMap, Reply, WallMillis};
 
 /// Rounds of questions without a pause: a healthy follower is only a write to its disk behind.
 /// After them, one shard is asked per tick.
@@ -35,6 +35,15 @@ impl Written {
             self.0.resize(word + 1, 0);
         }
         self.0[word] |= 1 << (group.get() % 64);
+    }
+
+    /// Adds the groups that have split from its own.
+    pub(in crate::core) fn regroup(&mut self, map: &ClusterMap) {
+        for child in (0..map.group_count()).map(GroupId::new) {
+            if map.parent_of(child).is_some_and(|parent| self.contains(parent)) {
+                self.insert(child);
+            }
+        }
     }
 
     pub(in crate::core) fn count(&self) -> u32 {
@@ -67,7 +76,7 @@ struct Wait {
     eager_rounds: u32,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Shard {
     group: GroupId,
     /// The entry that a replica must have.
@@ -83,6 +92,16 @@ impl Waits {
 
     pub(super) fn forget(&mut self, is_gone: impl Fn(Origin) -> bool) {
         self.open.retain(|_, wait| !is_gone(wait.origin));
+    }
+
+    /// Asks the groups that have split too. Their indexes go on from those of the whole group.
+    pub(in crate::core) fn regroup(&mut self, map: &ClusterMap) {
+        for Wait { shards, .. } in self.open.values_mut() {
+            for parent in shards.clone() {
+                shards.extend(map.children_of(parent.group).map(|group| Shard { group, ..parent }));
+            }
+            shards.sort_by_key(|shard| shard.group);
+        }
     }
 
     /// Takes an [`Op::Wait`].

@@ -6,6 +6,7 @@ use crate::command::encoding::Op;
 use crate::command::step::Size;
 use crate::command::{Access, Command};
 use crate::core::Core;
+use crate::core::context::Context;
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::queued::QueueId;
 use crate::core::coordinator::queues::Place;
@@ -17,17 +18,23 @@ use crate::core::requests::pipeline::scheduler::{
     Way, bucket_of, decide, keeps_place_in_queue, lane_of,
 };
 use crate::core::requests::pipeline::stretches::{
-    SERIAL_STEPS_MAX, is_colocated, is_on_eager_shard, is_plain_read, joinable,
+    SERIAL_STEPS_MAX, is_on_eager_shard, is_plain_read, joinable,
 };
 use crate::core::requests::route::Routed;
 use crate::planted::{Bug, planted};
 use crate::request::{ClientCommand, Origin, Task, not_served};
 use crate::{BucketId, ClientId, PipelineOrder, Request, SlotId, Via};
 
+/// Commands for each that is [sampled](sample). A prime, so that it follows no pattern of a client.
+const SAMPLE_INTERVAL: u64 = 251;
+
 impl Core {
     /// A client's command: begins it, or lets it wait.
     pub(in crate::core) fn request(&mut self, mut request: Request) {
         self.ctx.counters.commands += 1;
+        if self.ctx.counters.commands.is_multiple_of(SAMPLE_INTERVAL) {
+            sample(&mut self.ctx, &request.command);
+        }
         if request.command.is_held() {
             self.take_pop(&mut request);
         }
@@ -42,6 +49,8 @@ impl Core {
         let client = request.client;
         self.note_move(client, &mut request.command);
         if request.command.access() == Access::Write {
+            self.ctx.writes[0] += u64::from(request.via == Via::Plain);
+            self.ctx.writes[1] += 1;
             self.note_write(client, &request.command);
             self.release_with_write();
         }
@@ -51,6 +60,7 @@ impl Core {
             && pipeline.waiting.is_empty()
             && !ctx.out.room.is_gated(client, request.token);
         if is_next
+            && !ctx.is_paused_for_split
             && let lane @ Some(_) = lane_of(pipeline, &request.command, ctx)
             && let Way::Lane(bucket) = decide(pipeline, &request, lane, ctx, &self.coordinator)
         {
@@ -123,6 +133,9 @@ impl Core {
         loop {
             let (ctx, pipeline) = (&self.ctx, self.pipelines.get(client));
             let Some(first) = pipeline.first(&ctx.out.room) else { return };
+            if ctx.is_paused_for_split {
+                return self.pipelines.delay(client);
+            }
             // Only applying a write tells whether its session refuses it, and then it would be too
             // late to stop what is behind it in the log.
             let is_last = first.command.has_tag() && !planted(Bug::WriteFollowsSession);
@@ -248,7 +261,7 @@ impl Core {
         if !run().all(|it| is_on_eager_shard(ctx, it) && lane_of(pipeline, it, ctx).is_some()) {
             let script = run().find(|it| is_slow(it));
             let host = script.or_else(|| run().find(|it| bucket_of(ctx, it).is_none()));
-            let host = host.or_else(|| run().next().filter(|it| is_colocated(it)));
+            let host = host.or_else(|| run().next().filter(|it| ctx.is_on_one_group(it)));
             if let Some(queue) = self.coordinator.queue_for_run(host, count, ctx) {
                 self.move_to_queue(client, queue, count);
                 return Ahead::Queue(queue);
@@ -279,5 +292,17 @@ impl Core {
         let Request { via, read_mode, at, command, .. } = request;
         let task = Task::new(Origin::Client(id), command, at, self.ctx.deadline());
         Task { via, read_mode, follows: self.pipelines.get(id.client).unsynced, ..task }
+    }
+}
+
+/// Counts the commands that a split would turn into transactions over several groups.
+#[cold]
+fn sample(ctx: &mut Context, command: &Command) {
+    let map = &ctx.config.map;
+    if map.is_whole() {
+        let mut shards = command.keys().take(64).map(|key| map.shard_of_key(key));
+        let first = shards.next();
+        ctx.counters.sampled_commands += 1;
+        ctx.counters.sampled_cross_shard += u64::from(shards.any(|it| Some(it) != first));
     }
 }

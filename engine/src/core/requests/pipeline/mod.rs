@@ -2,7 +2,8 @@
 //!
 //! A client's commands wait in one queue. The [`scheduler`] decides whether the first may begin, by
 //! its [`conflicts`] with those in flight, and in which way. [`begin`] does that, a [`lane`] keeps
-//! the order on one bucket, and [`answers`] ends commands, repeats them, or stops their pipeline.
+//! the order on one bucket or group, and [`answers`] ends commands, repeats them, or stops their
+//! pipeline.
 //!
 //! This file has the state that they share. Not here: the way of a command to its leader (`route`).
 
@@ -286,11 +287,30 @@ impl Pipelines {
     }
 
     pub(in crate::core) fn tick(&mut self) {
+        self.resume();
+        self.returned_bytes = 0;
+    }
+
+    /// Lists the queues that wait for the next tick.
+    pub(in crate::core) fn resume(&mut self) {
         for &(client, _) in &self.delayed {
             self.list[client.0 as usize].is_delayed = false;
         }
         self.due.0.extend(self.delayed.drain(..));
-        self.returned_bytes = 0;
+    }
+
+    /// Whether the lanes of all clients have ended.
+    pub(in crate::core) fn have_no_lanes(&self) -> bool {
+        self.list.iter().all(|pipeline| pipeline.lanes.is_empty())
+    }
+
+    /// Takes up the groups after the split. A lane may have commands of several from now on.
+    pub(in crate::core) fn regroup(&mut self, map: &ClusterMap) {
+        for pipeline in &mut self.list {
+            pipeline.close_run();
+            pipeline.written.regroup(map);
+            pipeline.lanes.values_mut().for_each(Lane::make_serial);
+        }
     }
 
     #[inline]

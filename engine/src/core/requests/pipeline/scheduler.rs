@@ -61,6 +61,9 @@ pub(super) fn decide(
         }
         (Ahead::Nothing, None) => Way::Alone,
         (Ahead::Lane(ahead), Some(bucket)) if ahead == bucket => Way::Lane(bucket),
+        (Ahead::Lane(ahead), Some(_)) if stretches::group_lane(command, ctx) == Some(ahead) => {
+            Way::Lane(ahead)
+        }
         (Ahead::Log, Some(bucket)) if stretches::may_overlap(ctx, command) => {
             Way::Overlapped(bucket)
         }

@@ -2,16 +2,17 @@
 //! flight. Any of the ways keeps the order.
 //!
 //! A *stretch* is a sequence of commands that keep their order without a transaction: those of one
-//! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three. In a
-//! colocated database a batch takes one.
+//! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three. On
+//! one group a batch takes one.
 
 use crate::BucketId;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::batching::may_be_guest;
-use crate::core::requests::pipeline::Pipeline;
+use crate::core::requests::forwarded_batch::may_join_batch;
 use crate::core::requests::pipeline::caution::RUN_MAX;
 use crate::core::requests::pipeline::scheduler::{Way, lane_of};
+use crate::core::requests::pipeline::{Pipeline, lane};
 
 /// Rounds and commits, one after the other, up to which commands are not batched.
 pub(super) const SERIAL_STEPS_MAX: usize = 3;
@@ -22,6 +23,7 @@ const LONG_STRETCH: usize = 32;
 #[derive(Clone, Copy, Debug)]
 struct Stretch {
     lane: Option<BucketId>,
+    group_lane: Option<BucketId>,
     reads: bool,
     overlaps: bool,
     length: usize,
@@ -31,26 +33,33 @@ impl Stretch {
     #[inline]
     fn of(command: &Command, lane: Option<BucketId>, ctx: &Context) -> Self {
         let overlaps = lane.is_some() && may_overlap(ctx, command);
-        Self { lane, reads: is_plain_read(command), overlaps, length: 1 }
+        let group_lane = lane.filter(|_| !overlaps).and_then(|_| group_lane(command, ctx));
+        Self { lane, group_lane, reads: is_plain_read(command), overlaps, length: 1 }
     }
 
     fn extended(self, next: Self) -> Option<Self> {
         let lane = self.lane.filter(|_| self.lane == next.lane);
         let (reads, overlaps) = (self.reads && next.reads, self.overlaps && next.overlaps);
-        let length = self.length + 1;
-        (lane.is_some() || reads || overlaps).then_some(Self { lane, reads, overlaps, length })
+        let group_lane = self.group_lane.filter(|_| self.group_lane == next.group_lane);
+        let longer = Self { lane, group_lane, reads, overlaps, length: self.length + 1 };
+        longer.keeps_order().then_some(longer)
+    }
+
+    const fn keeps_order(self) -> bool {
+        self.lane.is_some() || self.group_lane.is_some() || self.reads || self.overlaps
     }
 
     /// A command without a lane needs a transaction anyway.
     const fn steps(self) -> usize {
-        if self.lane.is_some() || self.reads || self.overlaps { 1 } else { 2 }
+        if self.keeps_order() { 1 } else { 2 }
     }
 
     /// `first` is the lane of its first command.
     const fn way(self, first: Option<BucketId>) -> Way {
-        match first {
-            Some(bucket) if self.overlaps => Way::Overlapped(bucket),
-            Some(bucket) if self.lane.is_some() => Way::Lane(bucket),
+        match (first, self.group_lane) {
+            (Some(bucket), _) if self.overlaps => Way::Overlapped(bucket),
+            (_, Some(lane)) => Way::Lane(lane),
+            (Some(bucket), _) if self.lane.is_some() => Way::Lane(bucket),
             _ if self.length > 1 => Way::Reads,
             _ => Way::Alone,
         }
@@ -83,7 +92,7 @@ pub(super) fn cheapest_way(pipeline: &Pipeline, lane: Option<BucketId>, ctx: &Co
         (first, _) = (longer, later.next());
     }
     let (mut last, mut steps) = (first, first.steps());
-    let steps_max = if is_colocated(command) { 1 } else { SERIAL_STEPS_MAX };
+    let steps_max = if ctx.is_on_one_group(command) { 1 } else { SERIAL_STEPS_MAX };
     for next in later.take_while(|_| caution.serial == 0) {
         last = last.extended(next).unwrap_or_else(|| {
             steps += next.steps();
@@ -123,6 +132,13 @@ pub(super) fn is_plain_read(command: &Command) -> bool {
     command.access() == Access::Read && !command.op().is_slow()
 }
 
-pub(super) fn is_colocated(command: &Command) -> bool {
-    command.view().colocated_database().is_some()
+/// The lane of its group, for a command of a bucket's lane that may take that instead. A read may
+/// not: it could be served while an earlier write waits for a value in another bucket. Nor may a
+/// write that would go to another node alone.
+#[inline]
+pub(super) fn group_lane(command: &Command, ctx: &Context) -> Option<BucketId> {
+    let group = ctx.config.map.group_of_slot(command.slot());
+    let is_plain =
+        command.access() == Access::Write && (ctx.groups.are_led(group) || may_join_batch(command));
+    is_plain.then(|| lane::of_group(group))
 }

@@ -1,4 +1,5 @@
-//! A *lane* keeps the order of one client's commands on one bucket.
+//! A *lane* keeps the order of one client's commands on one bucket. In connection order, plain
+//! writes take that of their group instead, whatever their buckets are.
 //!
 //! Waiting for each answer before the next command begins would be enough. Where this core leads
 //! the bucket's group, commands overlap: they are in its log in their order. That ends with its
@@ -14,15 +15,15 @@ mod steps;
 
 use std::collections::VecDeque;
 
-use coracle_raft::Term;
+use coracle_raft::{GroupId, Term};
 
-use crate::Request;
 use crate::command::step::Size;
 use crate::command::{Access, Command};
 use crate::core::reply_size::Growth;
 use crate::core::requests::pipeline::Retry;
 use crate::request::{ClientCommand, TaskOutcome};
 use crate::store::SHORT_BYTES;
+use crate::{BucketId, Request, SLOT_COUNT};
 
 /// Bytes of replies that the commands in flight of one lane may be expected to have. The driver
 /// reserves by what keys hold when a command arrives, and earlier commands can make them larger.
@@ -39,7 +40,7 @@ pub(super) struct Waiting {
     pub(super) is_alone: bool,
 }
 
-/// The unanswered commands of a client on one bucket.
+/// The unanswered commands of a client on one bucket, or its writes on one group.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     /// In the order of their numbers.
@@ -63,6 +64,13 @@ pub(super) struct Lane {
     pub(super) retries_until: Option<u64>,
     /// It is among the queues that are due, or delayed.
     pub(super) is_listed: bool,
+    /// Its group has split, so its commands go one by one.
+    is_serial: bool,
+}
+
+/// The name of a group's lane. No bucket has so high a number.
+pub(super) const fn of_group(group: GroupId) -> BucketId {
+    BucketId(2 * SLOT_COUNT + group.get() as u16)
 }
 
 impl Lane {
@@ -84,7 +92,12 @@ impl Lane {
         // Reads do not go through the log: one that waits could see a later write.
         let overtakes = self.reads > 0 && access == Access::Write;
         let follows_here = led.is_some() && self.led == led && self.reply_bytes < REPLY_BYTES_MAX;
-        self.held_until.is_none() && (self.count == 0 || (follows_here && !overtakes))
+        let may_follow = follows_here && !overtakes && !self.is_serial;
+        self.held_until.is_none() && (self.count == 0 || may_follow)
+    }
+
+    pub(super) const fn make_serial(&mut self) {
+        self.is_serial = true;
     }
 
     /// Whether a write is in flight.

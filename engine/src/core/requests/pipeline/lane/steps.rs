@@ -4,12 +4,12 @@ use super::{Lane, Waiting};
 
 use coracle_raft::Term;
 
-use crate::command::encoding::Op;
 use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::admission;
 use crate::core::context::Context;
 use crate::core::reply_size::Growth;
+use crate::core::requests::forwarded_batch::may_join_batch;
 use crate::core::requests::mixed_run;
 use crate::core::requests::pipeline::Pipeline;
 use crate::core::requests::route::Routed;
@@ -18,10 +18,10 @@ use crate::reply::ErrorKind;
 use crate::request::{APPLIED, ClientCommand, Origin, Task, TaskOutcome};
 use crate::{BucketId, ClientId, ReadMode, Request, Via};
 
-/// Commands on one bucket that go to another node together.
-const TOGETHER_MAX: usize = 128;
+/// Commands of one lane that go to another node together.
+const TOGETHER_MAX: usize = 1024;
 /// Bytes of them, unless one alone has more.
-const TOGETHER_BYTES_MAX: usize = 256 << 10;
+const TOGETHER_BYTES_MAX: usize = 1 << 20;
 
 /// What becomes of the first waiting commands of a lane.
 enum Next {
@@ -134,7 +134,7 @@ impl Core {
         if !lane.admits(access, led) || !is_free(&first) {
             return None;
         }
-        if lane.queue.len() == 1 {
+        if lane.queue.len() == 1 || lane.is_serial {
             return Some(Next::One(led));
         }
         let free = lane.queue.iter().take_while(is_free);
@@ -239,11 +239,8 @@ fn batch_length<'a>(
         // Others are answered with where the leader is, or read here.
         let is_for_leader =
             *via == Via::Plain && (access == Access::Write || *read_mode == ReadMode::Leader);
-        let is_single = command.is_transaction()
-            || command.op() == Op::Backup
-            || command.needs_coordinator()
-            || command.changes_and_shows()
-            || admission::version_refusal(ctx, command).is_some();
+        let is_single =
+            !may_join_batch(command) || admission::version_refusal(ctx, command).is_some();
         command.access() == access && is_for_leader && !is_single && bytes <= TOGETHER_BYTES_MAX
     };
     commands.take(TOGETHER_MAX).take_while(joins).count()
