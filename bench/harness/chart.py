@@ -1,4 +1,4 @@
-"""The README's chart: two bars for each load, against a line for Redis."""
+"""The manual's chart: two bars for each load, against a line for Redis."""
 
 from html import escape
 

@@ -54,6 +54,23 @@ fn the_writes_of_a_pipeline_are_entries_and_go_to_the_leader_together() {
 }
 
 #[test]
+fn transactions_of_a_turn_share_an_entry_and_do_not_wait_for_the_one_before() {
+    let mut cluster = whole_cluster(3, 1);
+    let connections = Vec::from_iter((0..8).map(|_| Connection::open(&mut cluster, 1)));
+    let proposals = |it: &Cluster| it.core(addr(1, 0)).stats().proposals;
+    let (before, mut tokens) = (proposals(&cluster), Vec::new());
+    (1..=3).for_each(|node| cluster.freeze_disk(node, true));
+    for (number, connection) in connections.into_iter().enumerate() {
+        cluster.pause(1, number % 4 < 3);
+        tokens.extend(connection.send(&mut cluster, &[format!("MSET a{number} 1 b{number} 2")]));
+    }
+    assert_eq!(proposals(&cluster) - before, 2);
+    (1..=3).for_each(|node| cluster.freeze_disk(node, false));
+    tokens.into_iter().for_each(|token| assert_eq!(cluster.wait(token), Reply::OK));
+    assert_eq!(cluster.call(addr(2, 0), "DBSIZE"), Reply::Integer(16));
+}
+
+#[test]
 pub(crate) fn a_pipeline_over_many_buckets_is_executed_once_when_its_leader_dies() {
     for delay in 0..14 {
         let mut cluster = whole_cluster(3, 1);

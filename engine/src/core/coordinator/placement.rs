@@ -20,16 +20,18 @@ impl Coordinator {
         if !may_share_queue(command) {
             (queued.is_alone, queued.names) = (true, Names::new());
         }
-        // One shard needs only one entry.
+        let may_share = || !queued.is_alone && may_be_guest(command, ctx) && !is_slow(command);
+        // One shard needs only one entry, which is not to wait for the batch before it.
         let is_cheaper_shared = queued.groups.len() > 1
-            && !queued.is_alone
             && is_worth_sharing(queues, 2 * queued.groups.len(), ctx)
-            && may_be_guest(command, ctx)
-            && !is_slow(command);
+            && may_share();
         let id = match (place, queues.find(&queued.names)) {
             (Place::Behind(id), _) if queues.exists(id) => id,
             (_, Some(id)) => id,
             (Place::Any, None) if is_cheaper_shared => queues.shared(),
+            (Place::Any, None) if ctx.config.map.group_count() == 1 && may_share() => {
+                queues.of_this_turn()
+            }
             (_, None) => queues.new_id(),
         };
         queues.push(id, queued);

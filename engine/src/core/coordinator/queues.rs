@@ -46,7 +46,7 @@ const LOCK_SET_TICKS: u64 = 40;
 pub(in crate::core) enum Place {
     /// The oldest that has one of its keys, or a new one.
     ByKeys,
-    /// The same, but the shared queue instead of a new one, if that is cheaper.
+    /// The same, but the shared queue or that of the turn instead of a new one, if that is cheaper.
     Any,
     /// This one, if it still exists.
     Behind(QueueId),
@@ -118,6 +118,8 @@ pub(super) struct Queues {
     resting: BTreeSet<QueueId>,
     /// The shared queue that takes new commands.
     shared: Option<QueueId>,
+    /// See [`Self::of_this_turn`].
+    of_turn: Option<QueueId>,
     pub(super) sharing: Sharing,
     /// Clients whose pipelines an answer has stopped, until their later commands are evicted.
     stopped: BTreeSet<Connection>,
@@ -157,6 +159,12 @@ impl Queues {
     pub(super) const fn new_id(&mut self) -> QueueId {
         self.last_id += 1;
         QueueId(self.last_id)
+    }
+
+    /// A queue that has not begun a batch, for commands that only arrive together.
+    pub(super) fn of_this_turn(&mut self) -> QueueId {
+        let id = self.of_turn.unwrap_or_else(|| self.new_id());
+        *self.of_turn.insert(id)
     }
 
     /// The shared queue. A command must be pushed to it.
@@ -240,6 +248,7 @@ impl Queues {
     /// The oldest first, but behind those that wait for the large turn: old queues that always
     /// have large commands would keep it.
     pub(super) fn take_due(&mut self) -> Vec<QueueId> {
+        self.of_turn = None;
         self.due.sort_unstable();
         self.due.dedup();
         if !self.turn_line.is_empty() && !planted(Bug::OldQueueKeepsLargeTurn) {
