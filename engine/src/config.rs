@@ -83,6 +83,9 @@ pub struct CoreConfig {
     /// replicas still have the value, but at most 64 in a tick; 0: never. Default: 12096000, a
     /// week.
     pub scrub_interval_ticks: u64,
+    /// Clients wait while the cores prepare for a split. That only spares them errors, so the
+    /// simulator also runs without it. Default: true.
+    pub pauses_for_split: bool,
 }
 
 /// The reason why a [`CoreConfig`] is invalid.
@@ -133,6 +136,7 @@ impl CoreConfig {
             balance_after_ticks: 200,
             check_interval_ticks: 1200,
             scrub_interval_ticks: 7 * 24 * 3600 * 20,
+            pauses_for_split: true,
         }
     }
 

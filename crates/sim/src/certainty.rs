@@ -32,7 +32,7 @@ impl World {
         let leaders = self.working_leaders();
         for host in 0..self.hosts.len() {
             let node = self.node_of(host);
-            let reaches = |&(leader, _): &(usize, Term)| self.is_joined(node, leader);
+            let reaches = |&(leader, _): &(usize, Term)| self.net.reaches(node, leader);
             let reached = leaders.as_ref().filter(|all| all.iter().all(reaches));
             let terms = reached.map(|all| all.iter().map(|&(_, term)| term).collect::<Vec<_>>());
             let before = self.certainty.served.remove(&host);
@@ -129,17 +129,12 @@ impl World {
         // Pieces of a snapshot are taken only in order, which datagrams keep only by chance.
         let is_stuck =
             |node| raft.wants_snapshot(id_of(node)) && !self.net.keeps_order(leader, node);
-        let is_reached = |node| self.is_joined(leader, node) && !self.net.is_lossy(leader, node);
+        let is_reached = |node| self.net.reaches(leader, node) && !self.net.is_lossy(leader, node);
         let works = |node| self.is_undisturbed(node) && is_reached(node) && !is_stuck(node);
         let has_caught_up = raft.term_of(raft.applied_index()) == Some(raft.term());
         // A transfer to a node that is down blocks all entries for an election timeout.
         let is_ready = has_caught_up && raft.accepts_proposals();
         (works(leader) && crate::quorums::is_quorum(raft.membership(), works) && is_ready)
             .then_some((leader, raft.term()))
-    }
-
-    /// After a power loss, a connection swallows messages for seconds, as a partition does.
-    fn is_joined(&self, a: usize, b: usize) -> bool {
-        a == b || (self.net.is_joined(a, b) && !self.net.is_half_open(a, b))
     }
 }

@@ -35,6 +35,9 @@ impl World {
         if let Some(storage) = &mut self.hosts[host].storage {
             storage.execute(&mut effects);
         }
+        if effects.has_split {
+            self.harm_splitter(host);
+        }
         let addr = self.hosts[host].addr;
         // The groups of a split doubt their keys until they have compared them.
         let (key, map) = (self.phantom_key, &self.map);

@@ -119,6 +119,8 @@ pub(crate) struct Host {
     pub(crate) stuck: bool,
     pub(crate) held: Vec<Arrival>,
     pub(crate) disk_slowness: u64,
+    /// Its checkpoints make no progress before this time.
+    pub(crate) checkpoints_from: Micros,
     pub(crate) write_fails: bool,
     /// Damage was injected into its log.
     pub(crate) damaged: bool,
@@ -155,6 +157,7 @@ impl Host {
             stuck: false,
             held: Vec::new(),
             disk_slowness: 1,
+            checkpoints_from: 0,
             write_fails: false,
             damaged: false,
             has_lost_files: false,

@@ -99,7 +99,12 @@ impl World {
             let alone = leaders.filter(|(_, raft)| {
                 raft.progress().all(|(node, _)| raft.membership().learners.contains(&node))
             });
-            self.lone_read_errors.extend(alone.map(|(group, _)| (group, self.now)));
+            // Checks name shards, and a whole group has several.
+            let is_whole = core.config().map.is_whole();
+            let shards = alone.flat_map(|(group, _)| {
+                self.map.children_of(group).filter(move |_| is_whole).chain([group])
+            });
+            self.lone_read_errors.extend(shards.map(|shard| (shard, self.now)));
         }
         let refused = core.stats().failed_reads;
         let is_there = storage.read_done(job, core);
@@ -121,7 +126,9 @@ impl World {
         if self.hosts[host].storage.as_mut().is_some_and(Storage::start_segment_job) {
             self.plan_disk(host, Arrival::SegmentDone);
         }
-        if self.hosts[host].storage.as_mut().is_some_and(Storage::start_checkpoint_job) {
+        if now >= self.hosts[host].checkpoints_from
+            && self.hosts[host].storage.as_mut().is_some_and(Storage::start_checkpoint_job)
+        {
             self.plan_disk(host, Arrival::CheckpointDone);
         }
     }

@@ -56,6 +56,7 @@ pub mod run;
 mod serializability;
 mod session;
 mod session_traffic;
+mod splits;
 mod storage;
 pub mod trace;
 mod traffic;

@@ -270,6 +270,7 @@ impl World {
             check_interval_ticks: 20 + self.plan.seed % 64,
             // From a few seconds to longer than a run.
             scrub_interval_ticks: 100 + self.plan.seed % 1000,
+            pauses_for_split: !self.plan.harms_splits,
             ..CoreConfig::new(addr, map)
         };
         self.nodes[node].leases.iter().for_each(|leases| leases.configure(&mut config));

@@ -76,7 +76,7 @@ impl World {
         later.chain([committed]).all(|membership| {
             // With one of them in the middle: it can lead.
             membership.voters.iter().copied().map(index_of).any(|leader| {
-                let works = |other| self.is_undisturbed(other) && self.net.is_joined(leader, other);
+                let works = |other| self.is_undisturbed(other) && self.net.reaches(leader, other);
                 works(leader) && is_quorum(membership, works)
             })
         })

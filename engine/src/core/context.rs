@@ -78,8 +78,12 @@ pub(super) struct Context {
     pub(super) has_notifications: bool,
     /// See [`crate::Core::set_frozen`].
     pub(super) is_frozen: bool,
-    /// No command of a client begins, see `cluster::split`.
-    pub(super) is_paused_for_split: bool,
+    /// While no command of a client begins, see `cluster::split`: the tick from which they are
+    /// refused instead.
+    pub(super) split_pause: Option<u64>,
+    /// While only commands under way keep this core from its split: the tick up to which others
+    /// wait for that.
+    pub(super) split_due_until: Option<u64>,
     /// The writes of clients since their last report: on the plain port, and in all.
     pub(super) writes: [u64; 2],
     pub(super) hold_policy: Policy,
@@ -114,6 +118,12 @@ impl Context {
     /// The tick by which a command that arrives now must be answered.
     pub(super) fn deadline(&self) -> u64 {
         self.ticks + u64::from(self.config.forward_timeout_ticks)
+    }
+
+    /// Whether commands that have chosen groups are to make way for the split of this core. Other
+    /// cores have split, and refuse their requests.
+    pub(super) fn is_splitting(&self) -> bool {
+        self.split_due_until.is_some_and(|until| self.ticks < until)
     }
 
     /// The wall clock of this node.

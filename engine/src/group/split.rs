@@ -14,7 +14,7 @@ use crate::group::journal::Journal;
 use crate::group::locks::Locks;
 use crate::group::turn::Tally;
 use crate::planted::{Bug, planted};
-use crate::request::Outbox;
+use crate::request::{Outbox, TaskOutcome};
 use crate::store::{Bucket, DropQueue};
 use crate::{BucketId, SlotId, WallMillis};
 
@@ -96,6 +96,14 @@ impl Group {
     /// Whether no bucket waits for a value, or lacks one.
     pub(crate) fn has_all_values(&self) -> bool {
         self.blocked.is_empty() && self.missing().is_empty()
+    }
+
+    /// Gives up the reads that cannot choose another group. They may wait for entries behind the
+    /// split, which waits for them.
+    pub(crate) fn end_chosen_reads(&mut self, out: &mut Outbox) {
+        for task in self.reads.extract(|task| task.origin.has_chosen_group()) {
+            out.reply(task.origin, TaskOutcome::given_up());
+        }
     }
 
     /// Whether this replica may found the new groups. It must have got the split while it could

@@ -80,6 +80,11 @@ impl Origin {
         matches!(self, Self::Client(_) | Self::Batch { .. } | Self::Waiter(_))
     }
 
+    /// Whether its command is a part of another, which was divided by groups.
+    pub(crate) const fn has_chosen_group(&self) -> bool {
+        matches!(self, Self::Coordinated { .. } | Self::Part { .. } | Self::Guard { .. })
+    }
+
     /// The only term in which its command may be executed, and only here.
     #[inline]
     pub(crate) const fn term(&self) -> Option<Term> {

@@ -255,6 +255,27 @@ pub(crate) fn a_core_that_has_not_split_gets_no_answer_for_one_shard() {
     assert_eq!(cluster.call(addr(4, 0), "DBSIZE"), Reply::Integer(KEYS as i64));
 }
 
+/// The other cores refuse its requests, so its commands could only end by their deadlines.
+#[test]
+fn a_core_that_has_missed_the_pause_splits_at_once_and_begins_its_commands_again() {
+    let mut cluster = filled(3, 1);
+    cluster.add_spare(1);
+    cluster.block_configurations(4, true);
+    split(&mut cluster);
+    cluster.run(600);
+    let lines = ["MSET x 1 y 2 z 3", "BLPOP a b c d 0", "RENAME k1 renamed"];
+    let [set, pop, rename] = lines.map(|line| {
+        cluster.submit(addr(4, 0), &Vec::from_iter(line.split(' ').map(str::as_bytes)))
+    });
+    cluster.run(50);
+    cluster.block_configurations(4, false);
+    assert!(cluster.run_until(1000, |it| it.core(addr(4, 0)).config().map.number() > 2));
+    assert!(cluster.run_until(200, |it| !is_whole(it, 4)), "it waits for deadlines");
+    assert_eq!([cluster.wait(set), cluster.wait(rename)], [Reply::OK, Reply::OK]);
+    cluster.call(addr(1, 0), "RPUSH d job");
+    assert_eq!(show(&cluster.wait(pop)), "[$d $job]");
+}
+
 /// Runs until the leader has appended the split, which the disks of these nodes do not confirm.
 fn append_split(cluster: &mut Cluster, stalled: &[u32]) {
     let last = |it: &Cluster| it.core(addr(1, 0)).raft(GroupId::new(0)).unwrap().last_index();

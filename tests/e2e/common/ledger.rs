@@ -133,7 +133,7 @@ pub fn check(cluster: &mut Cluster, ledger: &BTreeMap<String, Entry>) {
 }
 
 /// Reads a number through a node, waiting for the cluster to serve.
-fn read(cluster: &Cluster, index: usize, key: &str) -> u64 {
+pub fn read(cluster: &Cluster, index: usize, key: &str) -> u64 {
     let mut value = None;
     wait_until("the key can be read", || {
         let Ok(mut client) = Client::connect(cluster.nodes[index].ports.plain) else {

@@ -2,13 +2,11 @@
 
 use std::fs::{self, File};
 use std::process::Command;
-use std::thread;
-use std::time::Duration;
 
 use coracle_control::{Change, Grouping};
 
 use super::{can, check, command};
-use crate::common::ledger::{self, Writers};
+use crate::common::ledger::{self, Ledger, Writers};
 use crate::common::{Cluster, Node, Options, wait_until};
 
 /// `EXT4_IOC_SHUTDOWN` without a flush: from then on writes and syncs fail, and all that was not
@@ -42,38 +40,63 @@ fn mount_again(dir: &str) {
     }
 }
 
-/// All three nodes lose their power at once: when the split is asked for, when the first has
-/// applied it, and during the first checkpoints.
+/// When the power of all three nodes fails during a split.
+#[derive(Clone, Copy, PartialEq)]
+enum Moment {
+    Asked,
+    /// On the first node.
+    Applied,
+    /// The new groups have taken writes, and no checkpoint holds them.
+    Unsaved,
+}
+
+/// Returns the cluster after its next start, with what it has acknowledged before.
+fn cut_power_in_split(test: &str, moment: Moment, bug: &str) -> Option<(Cluster, Ledger, Mount)> {
+    let mut cluster = Cluster::prepare(&Options { groups: 0, ..Options::default() });
+    let dir = cluster.dir().join("disk").display().to_string();
+    let mount = mount_new(test, &dir)?;
+    let failpoints = if moment == Moment::Unsaved { "snap_tmp_written=pause" } else { "" };
+    for node in &mut cluster.nodes {
+        node.set("--data-dir", &format!("{dir}/{}", node.id));
+        node.start_with(&[("FAILPOINTS", failpoints)]);
+    }
+    cluster.wait_until_ready();
+    cluster.wait_until_balanced();
+    let writers = Writers::start(&cluster, &Cluster::keys("k", 16));
+    (0..5).for_each(|_| writers.wait_for_writes());
+    cluster.change(&Change::Split);
+    if moment != Moment::Asked {
+        let has_split = |node: &Node| node.log().contains("split into shards");
+        wait_until("a node splits", || cluster.nodes.iter().any(has_split));
+    }
+    if moment == Moment::Unsaved {
+        (0..5).for_each(|_| writers.wait_for_writes());
+    }
+    check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let acknowledged = writers.finish();
+    mount_again(&dir);
+    cluster.nodes.iter_mut().for_each(|node| node.start_with(&[("PLANTED_BUG", bug)]));
+    cluster.wait_until_ready();
+    assert_eq!(cluster.settle().grouping, Grouping::Split);
+    Some((cluster, acknowledged, mount))
+}
+
 #[test]
 fn a_split_survives_power_cuts() {
-    const TEST: &str = "a_split_survives_power_cuts";
-    for delay_ms in [None, Some(0), Some(150)] {
-        let mut cluster = Cluster::prepare(&Options { groups: 0, ..Options::default() });
-        let dir = cluster.dir().join("disk").display().to_string();
-        let Some(_mount) = mount_new(TEST, &dir) else { return };
-        for node in &mut cluster.nodes {
-            node.set("--data-dir", &format!("{dir}/{}", node.id));
-            node.start();
-        }
-        cluster.wait_until_ready();
-        cluster.wait_until_balanced();
-        let writers = Writers::start(&cluster, &Cluster::keys("k", 16));
-        (0..5).for_each(|_| writers.wait_for_writes());
-        cluster.change(&Change::Split);
-        if let Some(delay_ms) = delay_ms {
-            let has_split = |node: &Node| node.log().contains("split into shards");
-            wait_until("a node splits", || cluster.nodes.iter().any(has_split));
-            thread::sleep(Duration::from_millis(delay_ms));
-        }
-        check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
-        cluster.nodes.iter_mut().for_each(Node::kill);
-        let acknowledged = writers.finish();
-        mount_again(&dir);
-        cluster.nodes.iter_mut().for_each(Node::start);
-        cluster.wait_until_ready();
-        assert_eq!(cluster.settle().grouping, Grouping::Split);
+    for moment in [Moment::Asked, Moment::Applied, Moment::Unsaved] {
+        let cut = cut_power_in_split("a_split_survives_power_cuts", moment, "");
+        let Some((mut cluster, acknowledged, _mount)) = cut else { return };
         ledger::check(&mut cluster, &acknowledged);
     }
+}
+
+#[test]
+fn a_power_cut_finds_a_planted_bug_of_the_split() {
+    const TEST: &str = "a_power_cut_finds_a_planted_bug_of_the_split";
+    let cut = cut_power_in_split(TEST, Moment::Unsaved, "repeated-split-forgets");
+    let Some((cluster, acknowledged, _mount)) = cut else { return };
+    assert!(acknowledged.iter().any(|(key, it)| ledger::read(&cluster, 0, key) < it.acked));
 }
 
 #[test]
@@ -82,7 +105,7 @@ fn a_failed_sync_is_never_acknowledged() {
     let mut cluster = Cluster::prepare(&Options::single());
     let dir = cluster.nodes[0].data_dir.display().to_string();
     let Some(_mount) = mount_new(TEST, &dir) else { return };
-    let mut acknowledged = ledger::Ledger::new();
+    let mut acknowledged = Ledger::new();
     for (io, direct) in
         [("epoll", "false"), ("epoll", "true"), ("uring", "false"), ("uring", "true")]
     {

@@ -98,7 +98,7 @@ impl World {
     /// Whether a replica has one of these keys, or any hold in the shard of one.
     pub(crate) fn has_keys_or_holds(&self, keys: &[String]) -> bool {
         keys.iter().any(|key| {
-            let group = self.group_of(key.as_bytes());
+            let group = self.invariants.serving(self.group_of(key.as_bytes()));
             let members = self.members(group).into_iter().filter(|&it| self.is_whole(it));
             members.filter_map(|node| self.core_with(node, group)).any(|core: &Core| {
                 core.version_of(group, key.as_bytes()).is_some() || core.stored_holds(group) > 0

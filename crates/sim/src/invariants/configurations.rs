@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coracle_control::Configuration;
+use coracle_control::{Configuration, Grouping};
 use coracle_engine::CoreAddr;
 use coracle_raft::{GroupId, Membership, NodeId};
 
@@ -14,6 +14,8 @@ pub(crate) const RULE: Rule =
     Rule { name: "one configuration per number", source: "docs/internals/decisions/moves.md" };
 pub(crate) const REMOVED: Rule =
     Rule { name: "no removed node is a member", source: "docs/internals/decisions/moves.md" };
+pub(crate) const KEPT: Rule =
+    Rule { name: "no shard gains a member during a split", source: "docs/internals/split.md" };
 
 /// The configurations that anybody has seen.
 #[derive(Debug, Default)]
@@ -63,6 +65,21 @@ impl Configurations {
         match self.newest.removed.iter().find(|&&id| committed.has(NodeId::new(id))) {
             Some(id) => Err(REMOVED.broken(at, group, format!("node {id} is in {committed:?}"))),
             None => Ok(()),
+        }
+    }
+
+    /// Checks the newest change of a shard's members. The placement of a configuration that is
+    /// splitting is meant for groups that may not exist yet.
+    pub(crate) fn check_change(
+        &self,
+        (at, shard): (CoreAddr, GroupId),
+        (before, after): (&Membership, &Membership),
+    ) -> Result<(), Violation> {
+        let wanted = self.stored.get(&after.configuration);
+        let is_splitting = wanted.is_some_and(|it| it.grouping == Grouping::Splitting);
+        match is_splitting && after.members().iter().any(|&node| !before.has(node)) {
+            true => Err(KEPT.broken(at, shard, format!("{after:?} follows {before:?}"))),
+            false => Ok(()),
         }
     }
 

@@ -42,6 +42,12 @@ impl Disk {
         }
     }
 
+    /// Notes that a split has made the replica in this term. A start would make it the same again,
+    /// from the durable log of the whole group.
+    pub(crate) fn founded_in(&mut self, term: Term) {
+        self.now.hard_state.term = self.now.hard_state.term.max(term);
+    }
+
     /// Notes that the replica replaced its entries from `first` on, which is not durable yet.
     pub(crate) fn replacing(&mut self, first: LogIndex) {
         self.unsure_from = Some(self.unsure_from.map_or(first, |from| from.min(first)));

@@ -70,6 +70,8 @@ impl Group {
         *log = Terms::default();
         recovered::check(disk, now, &Terms::new(raft.base(), raft.term_runs(), raft.last_index()))?;
         hard_state::check_recovered(disk.hard_state(), now)?;
+        // One that has missed the split has no base, and the first term.
+        disk.founded_in(now.base.term.max(Term::new(1)).min(now.term));
         match disk.lost_term() {
             lost if lost > now.term && now.last == now.base => {
                 let text = format!("a split makes it again, and its lost disk has had {lost}");

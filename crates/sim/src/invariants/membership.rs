@@ -44,6 +44,12 @@ impl Members {
         self.at(self.commit)
     }
 
+    /// The last two committed memberships, the older one first.
+    pub(crate) fn newest_change(&self) -> Option<(&Membership, &Membership)> {
+        let mut all = self.by_index.values().rev();
+        all.next().and_then(|newest| Some((all.next()?, newest)))
+    }
+
     /// All committed memberships, oldest first.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Membership> {
         self.by_index.values()

@@ -156,6 +156,10 @@ impl Invariants {
             new_entries(group.log(replica_index), raft, &mut self.entries);
             group.look(replica_index, &now, &self.entries, raft.memberships())?;
             self.configurations.check_members((at, id), group.members().newest())?;
+            let is_parent = !is_child && id != self.map.controller();
+            if let Some(change) = group.members().newest_change().filter(|_| is_parent) {
+                self.configurations.check_change((at, id), change)?;
+            }
         }
         Ok(())
     }

@@ -212,6 +212,12 @@ impl Network {
         !self.is_cut(a, b) && !self.is_cut(b, a)
     }
 
+    /// Whether messages pass between two nodes. After a power loss, a connection swallows them for
+    /// seconds, as a partition does.
+    pub(crate) fn reaches(&self, a: usize, b: usize) -> bool {
+        a == b || (self.is_joined(a, b) && !self.is_half_open(a, b))
+    }
+
     /// Whether a connection between two nodes has ended without its sender knowing it yet.
     pub(crate) fn is_half_open(&self, a: usize, b: usize) -> bool {
         let first = |node| self.nodes.partition_point(|&other| other < node);

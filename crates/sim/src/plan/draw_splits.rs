@@ -40,12 +40,23 @@ impl Plan {
         let Some(changes) = self.changes.as_mut().filter(|_| is_possible) else { return self };
         let mut rng = Rng::new(self.seed, "split");
         changes.has_upgrade = false;
-        changes.aimed_faults = changes.aimed_faults.max(*rng.pick(&[0.0, 0.03, 0.1]));
+        let aimed = *rng.pick(&[0.0, 0.03, 0.1]);
+        if !self.faults.is_empty() {
+            changes.aimed_faults = changes.aimed_faults.max(aimed);
+        }
         // Some runs stay whole, unless their policy has other plans.
         self.splits_at = Some(rng.between(0, self.faulty * 9 / 8));
         if self.groups <= self.cores.into() {
             self.groups = 2 * u32::from(self.cores) + rng.below(2) as u32;
             self.buckets = 2 * self.groups as u16;
+        }
+        // Limits on waits rely on the pause.
+        self.harms_splits =
+            Rng::new(self.seed, "harm of splits").chance(0.5) && self.waits.is_none();
+        // The log of a whole group is also the only snapshot of its children, so a lost entry can
+        // cost a node its votes in them. That node would be a second victim.
+        if self.hits_victim() {
+            self.faults.retain(|&it| it != Fault::LostEntry);
         }
         if self.faults.contains(&Fault::Kill) {
             self.faults.push(Fault::PowerLoss);

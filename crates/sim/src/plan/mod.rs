@@ -219,6 +219,8 @@ pub struct Plan {
     pub has_pops: bool,
     /// The groups are whole at first, and operators may split them from this time on.
     pub splits_at: Option<Micros>,
+    /// No client waits for the split, and faults follow it.
+    pub harms_splits: bool,
     /// Cores follow key events.
     pub has_events: bool,
     /// Clients take a few keys across tiny limits together.
@@ -434,6 +436,7 @@ impl Plan {
             has_redelivery: false,
             has_pops: false,
             splits_at: None,
+            harms_splits: false,
             has_events: false,
             has_growing_keys: false,
             has_restores: false,
@@ -532,6 +535,7 @@ impl fmt::Display for Plan {
         f.write_str(if self.has_redelivery { "; redelivery" } else { "" })?;
         if let Some(at) = self.splits_at {
             write!(f, "; whole for {} ms", at / MS)?;
+            f.write_str(if self.harms_splits { ", no pause" } else { "" })?;
         }
         f.write_str(if self.has_pops { "; pops" } else { "" })?;
         f.write_str(if self.has_events { "; key events" } else { "" })?;

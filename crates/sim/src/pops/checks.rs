@@ -6,9 +6,12 @@ use crate::world::World;
 impl World {
     pub(super) fn sample_silences(&mut self) {
         let passed = self.now - std::mem::replace(&mut self.pops.ledger.sampled_at, self.now);
-        let cuts = self.net.cuts();
         for (node, state) in self.nodes.iter().enumerate() {
-            if state.paused_until > self.now || cuts.iter().any(|it| it.0 == node || it.1 == node) {
+            let is_cut_off = |other: usize| {
+                !self.net.is_joined(node, other)
+                    || (self.nodes[other].up && !self.net.reaches(node, other))
+            };
+            if state.paused_until > self.now || (0..self.nodes.len()).any(is_cut_off) {
                 *self.pops.ledger.silences.entry(node).or_default() += passed;
             }
         }

@@ -72,7 +72,7 @@ pub(super) struct Ledger {
     pub(super) known: BTreeMap<u64, (Known, Life)>,
     /// The cores that have had pops.
     pub(super) lives: BTreeSet<Life>,
-    /// By node: the time for which it was paused or had a cut link, as of `sampled_at`.
+    /// By node: the time for which it was paused or did not reach another, as of `sampled_at`.
     pub(super) silences: BTreeMap<usize, Micros>,
     pub(super) sampled_at: Micros,
 }

@@ -116,7 +116,7 @@ impl Core {
     }
 
     fn try_waiter(&mut self, id: u64, kind: Try) {
-        if self.blocking.is_paused {
+        if self.blocking.is_paused || self.ctx.is_splitting() {
             return self.pause(id, State::Resting);
         }
         let waiter = self.blocking.waiter(id);

@@ -162,6 +162,7 @@ impl Queued {
     /// Whether it is not to wait any longer.
     pub(super) fn is_late(&self, ctx: &Context) -> bool {
         self.task.deadline <= ctx.ticks
+            || ctx.is_splitting()
             || (self.task.origin.is_ordered() && self.groups.iter().any(|&it| is_down(ctx, it)))
     }
 

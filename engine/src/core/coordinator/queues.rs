@@ -336,6 +336,12 @@ impl Queues {
                 passed.push(next);
                 continue;
             }
+            if ctx.is_splitting() && next.client().is_some() {
+                // It chooses its groups again after the split.
+                next.leaves = Some(1);
+                passed.push(next);
+                continue;
+            }
             if ctx.out.room.gates(&next.task.origin) {
                 // It waits for room for its reply, as do the later commands of its client.
                 next.task.deadline = ctx.deadline();

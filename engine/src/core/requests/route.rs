@@ -413,6 +413,7 @@ impl Core {
         let (count_max, bytes_max) = (ctx.config.parked_max, ctx.config.inflight_bytes_max);
         let refusal = match () {
             () if task.deadline <= ctx.ticks => TaskOutcome::given_up(),
+            () if ctx.is_splitting() && task.origin.has_chosen_group() => TaskOutcome::given_up(),
             () if self.parked.len() >= count_max => {
                 overloaded("commands that wait for a leader", count_max)
             }
@@ -456,7 +457,8 @@ impl Core {
         };
         let (ctx, here) = (&self.ctx, self.ctx.config.addr);
         let group = ctx.config.map.group_of_slot(task.command.slot());
-        let is_other = |&node: &NodeId| node != from.node && node != here.node;
+        // A sibling may lead what this core takes for the group of the command.
+        let is_other = |&node: &NodeId| node != from.node && ctx.replica_at(group, node) != here;
         let may_lead = |&node: &NodeId| ctx.is_replica(group, ctx.replica_at(group, node));
         let hint = hint.filter(is_other).filter(may_lead);
         if hint.is_some() || task.is_for_follower {

@@ -311,7 +311,7 @@ impl WaitingReads {
         }
     }
 
-    fn extract(&mut self, wanted: impl Fn(&mut Task) -> bool) -> Vec<Task> {
+    pub(super) fn extract(&mut self, wanted: impl Fn(&mut Task) -> bool) -> Vec<Task> {
         let mut found = Vec::new();
         let contexts = self.waiting.iter_mut().map(|(_, reads)| reads);
         for reads in std::iter::once(&mut self.open).chain(contexts) {

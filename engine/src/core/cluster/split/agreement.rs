@@ -44,13 +44,17 @@ impl Agreement {
             Some(state) => state.is_quiet,
             None => 2 * age > pause || (at != ctx.config.addr && !ctx.peers.is_linked(at)),
         };
+        // Cores on different sides of the split refuse each other's requests. So once a group has
+        // split, clients gain nothing from a rest, and commands under way cannot end.
+        let has_begun = !self.done.is_empty();
+        let may_rest = self.failures > 0 && !has_begun;
         match self.step {
-            SplitStep::Ask if self.failures > 0 && age < REST_PAUSES * pause => self.states.clear(),
+            SplitStep::Ask if may_rest && age < REST_PAUSES * pause => self.states.clear(),
             SplitStep::Ask if self.is_done(ctx) => return None,
             SplitStep::Ask if (0..map.core_count()).map(CoreId).all(can_split) => {
                 self.enter(SplitStep::Pause, ctx.ticks);
             }
-            SplitStep::Pause if map.cores().all(is_quiet) => {
+            SplitStep::Pause if has_begun || map.cores().all(is_quiet) => {
                 self.enter(SplitStep::Append, ctx.ticks);
             }
             SplitStep::Pause | SplitStep::Append if age > pause => {

@@ -41,6 +41,10 @@ impl Core {
         self.split.campaign(&mut self.ctx);
         self.append_split();
         self.review_pause();
+        let ctx = &mut self.ctx;
+        if let Some(id) = whole_group(ctx).filter(|_| ctx.is_splitting()).map(|it| it.id) {
+            ctx.groups.change_reads(id, |group| group.end_chosen_reads(&mut ctx.out));
+        }
     }
 
     /// Takes a step from the controller's leader, and answers it.
@@ -53,7 +57,9 @@ impl Core {
             SplitStep::Pause => heartbeat,
             SplitStep::Append => APPEND_TIMEOUTS * timeout,
         };
-        self.split.paused_until = self.split.paused_until.max(now + pause);
+        if config.pauses_for_split {
+            self.split.paused_until = self.split.paused_until.max(now + pause);
+        }
         if step == SplitStep::Append {
             self.split.appends_until = now + heartbeat;
             self.append_split();
@@ -64,6 +70,7 @@ impl Core {
         let is_led = |child| ctx.current_leader(child).is_some();
         let state = SplitState {
             is_quiet: !map.is_whole()
+                || !ctx.config.pauses_for_split
                 || (step != SplitStep::Ask && self.can_regroup() && self.pipelines.have_no_lanes()),
             is_able: map.grouping() == Grouping::Splitting
                 && whole_group(ctx).is_some_and(Group::can_split),
@@ -89,8 +96,10 @@ impl Core {
     fn review_pause(&mut self) {
         let ctx = &mut self.ctx;
         let is_asked = ctx.config.map.is_whole() && ctx.ticks < self.split.paused_until;
-        let is_paused = is_asked || self.split.is_due(ctx);
-        if std::mem::replace(&mut ctx.is_paused_for_split, is_paused) && !is_paused {
+        let is_due = self.split.is_due(ctx);
+        ctx.split_due_until = is_due.then(|| ctx.split_due_until.unwrap_or(ctx.deadline()));
+        let pause = (is_asked || is_due).then(|| ctx.split_pause.unwrap_or(ctx.deadline()));
+        if std::mem::replace(&mut ctx.split_pause, pause).is_some() && pause.is_none() {
             self.pipelines.resume();
         }
     }

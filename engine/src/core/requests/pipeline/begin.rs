@@ -60,7 +60,7 @@ impl Core {
             && pipeline.waiting.is_empty()
             && !ctx.out.room.is_gated(client, request.token);
         if is_next
-            && !ctx.is_paused_for_split
+            && ctx.split_pause.is_none()
             && let lane @ Some(_) = lane_of(pipeline, &request.command, ctx)
             && let Way::Lane(bucket) = decide(pipeline, &request, lane, ctx, &self.coordinator)
         {
@@ -133,8 +133,15 @@ impl Core {
         loop {
             let (ctx, pipeline) = (&self.ctx, self.pipelines.get(client));
             let Some(first) = pipeline.first(&ctx.out.room) else { return };
-            if ctx.is_paused_for_split {
-                return self.pipelines.delay(client);
+            if let Some(deadline) = ctx.split_pause
+                && first.command.slot() != SlotId::CONTROLLER
+            {
+                if ctx.ticks < deadline || pipeline.is_busy() {
+                    return self.pipelines.delay(client);
+                }
+                let place = self.refuse_first(client);
+                self.pipelines.of(client).note_place(place);
+                continue;
             }
             // Only applying a write tells whether its session refuses it, and then it would be too
             // late to stop what is behind it in the log.

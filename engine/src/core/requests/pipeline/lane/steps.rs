@@ -71,7 +71,8 @@ impl Core {
         bucket: BucketId,
     ) {
         let Some(lane) = self.pipelines.of(client).lanes.get_mut(&bucket) else { return };
-        if lane.count == 0 && lane.held_until.is_some_and(|tick| tick > self.ctx.ticks) {
+        let is_held = |tick| tick > self.ctx.ticks || self.ctx.is_splitting();
+        if lane.count == 0 && lane.held_until.is_some_and(is_held) {
             lane.is_listed = true;
             return self.pipelines.delayed.push((client, Some(bucket)));
         }
