@@ -41,6 +41,9 @@ pub(crate) struct Status {
     grouping: Grouping,
     /// The shards that the cluster has, or will have after its split.
     shard_count: u32,
+    /// The groups are whole, so each node has all keys, and these have little room for more.
+    #[serde(skip)]
+    nearly_full: Vec<u32>,
     upgrade: Option<Upgrade>,
     pub(super) remaining_bytes: u64,
     #[serde(flatten)]
@@ -122,6 +125,7 @@ impl Status {
             config,
             grouping: all.grouping,
             shard_count: cluster.controller(),
+            nearly_full: nearly_full(cluster),
             confirmed: cluster.is_confirmed,
             settled,
             moving,
@@ -198,6 +202,7 @@ impl Status {
             ))
             + &self.upgrade.as_ref().map(Upgrade::text).unwrap_or_default()
             + &self.grouping()
+            + &self.growth()
             + &self.pause()
             + &self.epoll()
             + &self.split()
@@ -215,6 +220,17 @@ impl Status {
             )),
             Grouping::Splitting => line(&format!("splitting into {count} shards")),
             Grouping::Founded | Grouping::Split => String::new(),
+        }
+    }
+
+    fn growth(&self) -> String {
+        match &self.nearly_full[..] {
+            [] => String::new(),
+            nodes => line(&format!(
+                "less than a fifth of the memory is free on {}: raise 'maxmemory', or spread the \
+                 keys over more nodes with 'coracle ctl node add'",
+                named("node", nodes)
+            )),
         }
     }
 
@@ -420,6 +436,18 @@ impl NodeStatus {
 
 fn speed_words(speed: Speed) -> Option<[String; 2]> {
     Some([format!("{}/s", size(speed.bytes_per_second?)), duration(speed.remaining_seconds?)])
+}
+
+fn nearly_full(cluster: &ClusterReport) -> Vec<u32> {
+    let leaders = cluster.shards().filter_map(|shard| cluster.leader(shard));
+    let used: u64 = leaders.map(|leader| leader.report.memory_bytes).sum();
+    let is_nearly_full = |&id: &u32| {
+        let free = cluster.resources(id).memory_free_bytes;
+        cluster.holds(id, 0) && free.is_some_and(|free| free < used / 4)
+    };
+    let (all, is_whole) =
+        (&cluster.configuration, cluster.configuration.grouping == Grouping::Whole);
+    all.nodes.keys().copied().filter(|id| is_whole && is_nearly_full(id)).collect()
 }
 
 fn split_databases(configuration: &Configuration) -> Vec<u32> {

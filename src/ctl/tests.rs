@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use coracle_control::{
-    Change, Configuration, CoreLoad, CoreReport, FeatureLevel, Node, Obstacle, Role, ShardReport,
-    Start,
+    Change, Configuration, CoreLoad, CoreReport, FeatureLevel, Grouping, Node, Obstacle, Role,
+    ShardReport, Start,
 };
 use coracle_dial::Info;
 use serde_json::json;
@@ -348,4 +348,18 @@ fn a_plan_warns_whenever_fewer_nodes_may_fail() {
         let text = planned(before, &change, 0);
         assert!(!text.contains("warning") && !text.contains("set"), "{change:?}: {text}");
     }
+}
+
+/// The keys take 100 bytes.
+#[test]
+fn a_whole_cluster_that_is_nearly_full_is_told_to_grow() {
+    let text = |grouping, edit| {
+        let report = cluster(Configuration { grouping, ..before() }, edit);
+        Status::of(&report, &mut Rates::default()).text()
+    };
+    let tight: Edit = |it| it[1].resources.memory_free_bytes = Some(24);
+    assert!(text(Grouping::Whole, tight).contains("free on node 2: raise 'maxmemory', or spread"));
+    assert!(!text(Grouping::Founded, tight).contains("spread"));
+    let roomy = text(Grouping::Whole, |it| it[1].resources.memory_free_bytes = Some(25));
+    assert!(!roomy.contains("spread"), "{roomy}");
 }
