@@ -267,7 +267,7 @@ fn digest_notices_shards_whose_replicas_are_all_down() {
 
 #[test]
 fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
-    let (cluster, ctl) = with_spares(&Options::single(), 0);
+    let (mut cluster, ctl) = with_spares(&Options::single(), 0);
     let mut prompt = ctl.spawn("");
     let lines = b"HELP\nqeury\nleave 5\n\nPOLICY Auto 9\nquery\nstatus -o json\nEXIT\nmove 0 1\n";
     prompt.stdin.take().expect("a pipe").write_all(lines).expect("it reads");
@@ -275,6 +275,8 @@ fn the_prompt_goes_on_after_errors_and_a_watch_ends_with_its_reader() {
     for want in ["unpin", "'qeury'", "no set 5", "policy auto (9 s)", "\"moving\""] {
         assert!(text.contains(want), "'{want}' is not in\n{text}");
     }
+    // The node follows the new policy a moment after it is stored.
+    cluster.nodes[0].wait_for_configuration(2);
     let newest = cluster.settle().number;
     let mut watch = ctl.spawn("status --watch -o json");
     let frames = BufReader::new(watch.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
