@@ -180,16 +180,13 @@ impl Log {
         let last = last.min(self.last);
         let start = first.since(self.cache_first()) as usize;
         let count = (last.next().since(first) as usize).min(count_max);
-        let mut entries = Vec::with_capacity(count.min(256));
         let mut bytes = 0;
-        for entry in self.cached(start, count) {
+        let is_over = |entry: &Entry| {
             bytes += entry.size_bytes();
-            if bytes > bytes_max && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry.clone());
-        }
-        Some(entries)
+            bytes > bytes_max
+        };
+        let count = self.cached(start, count).position(is_over).map_or(count, |it| it.max(1));
+        Some(self.cached(start, count).cloned().collect())
     }
 
     /// An entry, if it is in memory.
@@ -215,11 +212,11 @@ impl Log {
         self.cached(start, count).map(Entry::size_bytes).sum()
     }
 
-    /// Up to `count` cached entries, skipping the first `start`. For the usual one or two, indexing
-    /// is cheaper than the queue's iterators.
+    /// Up to `count` cached entries, skipping the first `start`.
     #[inline]
     fn cached(&self, start: usize, count: usize) -> impl Iterator<Item = &Entry> {
-        (start..self.cache.len().min(start + count)).map(|at| &self.cache[at])
+        let end = self.cache.len().min(start + count);
+        self.cache.range(start.min(end)..end)
     }
 
     /// Last entry that is on disk only; those after it are cached.

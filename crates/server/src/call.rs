@@ -23,7 +23,8 @@ impl<'a> Call<'a> {
     #[inline(always)]
     pub(crate) fn find(args: &'a [&'a [u8]]) -> Option<Self> {
         let spec = command::lookup(args.first()?)?;
-        let row = args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec);
+        let name = args.get(1).filter(|_| !spec.subcommands().is_empty());
+        let row = name.and_then(|name| spec.subcommand(name)).unwrap_or(spec);
         let id = row.id;
         Some(Self {
             spec,

@@ -49,13 +49,15 @@ macro_rules! declare {
         }
 
         impl Op {
-            #[inline]
+            #[inline(always)]
             pub(super) const fn from_code(code: u8) -> Option<Self> {
-                match code {
-                    $( $entry_code => Some(Self::$entry), )*
-                    $($( $code => Some(Self::$op), )*)*
-                    _ => None,
-                }
+                const BY_CODE: &[Option<Op>; 256] = &{
+                    let mut ops = [None; 256];
+                    $( ops[$entry_code] = Some(Op::$entry); )*
+                    $($( ops[$code] = Some(Op::$op); )*)*
+                    ops
+                };
+                BY_CODE[code as usize]
             }
 
             #[inline]

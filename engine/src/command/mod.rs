@@ -186,7 +186,7 @@ impl Command {
 
     /// A command of the log that this core has encoded or checked itself.
     pub(crate) fn as_logged(&self, payload: Payload) -> Self {
-        debug_assert!(payload == self.payload, "the entry is that of the proposal");
+        debug_assert!(payload == self.for_log(), "the entry is that of the proposal");
         debug_assert!(CommandView::parse(payload.bytes()).is_some(), "followers can apply it");
         Self::of_checked(payload, self.op, self.slot)
     }

@@ -116,7 +116,7 @@ impl<'a> CommandView<'a> {
     ///
     /// `SET` is the only operation on keys whose properties depend on its flags. They are in old
     /// logs; a new option that changes a property gets an operation of its own.
-    #[inline]
+    #[inline(always)]
     pub(crate) const fn old(&self) -> Old {
         match self.op {
             Op::Set if self.flags & set::GET != 0 => Old::Returned,

@@ -1,7 +1,8 @@
 //! The requests and replies of two-phase commit (`docs/internals/transactions.md`).
 //!
 //! The parts of an [`Op::Apply`] or [`Op::Prepare`] have one key each. [`Op::Unchanged`] is a
-//! condition, which the leader checks before it appends the entry. [`Op::Exists`] only locks.
+//! condition, which the leader checks before it appends the entry, and may then leave out.
+//! [`Op::Exists`] only locks.
 //! [`Op::Set`], [`Op::Del`], [`Op::Expire`] and [`Op::Persist`] are final, whatever the key holds.
 //! [`Op::Splice`] edits the version of a collection that its condition names. The same holds for an
 //! [`Op::Stage`], but several pieces may edit one key. [`Op::RenameInSlot`] moves a collection
@@ -9,6 +10,7 @@
 //! on a live one. An [`Op::Hold`] keeps what a pop has taken from it. An expiry may be negative: a
 //! moment of log time, top bit set.
 
+use coracle_raft::Payload;
 use smallvec::SmallVec;
 
 use crate::command::encoding::{CommandView, Header, Op};
@@ -68,6 +70,12 @@ impl<'a> CommandView<'a> {
         matches!(self.op, Op::Fetch) && self.at.0 == TAKES_PREVIEWS
     }
 
+    /// Whether a part has done its work once the leader has checked it. That is so for a condition,
+    /// unless it records the time of a script.
+    pub(crate) const fn is_spent_by_check(&self) -> bool {
+        matches!(self.op, Op::Unchanged) && self.at.0 == 0
+    }
+
     /// Whether it has the flag [`ALLOWS_OOM`].
     pub(crate) const fn allows_oom(&self) -> bool {
         matches!(self.op, Op::Apply | Op::Prepare | Op::Stage) && self.flags & ALLOWS_OOM != 0
@@ -104,6 +112,28 @@ impl Op {
 }
 
 impl Command {
+    /// The entry of a write that its leader has admitted.
+    #[inline(always)]
+    pub(crate) fn for_log(&self) -> Payload {
+        let shorter = (self.op() == Op::Apply).then(|| self.without_conditions()).flatten();
+        shorter.unwrap_or_else(|| self.payload().clone())
+    }
+
+    /// `None` if the entry needs all its parts. Those of a holder name the buckets with its locks.
+    #[inline(never)]
+    fn without_conditions(&self) -> Option<Payload> {
+        let view = self.view();
+        if view.txn_id().is_some() || !view.parts().next()?.is_spent_by_check() {
+            return None;
+        }
+        let mut args = SmallVec::<[&[u8]; 16]>::with_capacity(view.arg_count());
+        args.push(view.arg(0));
+        view.parts().filter(|it| !it.is_spent_by_check()).for_each(|it| args.push(it.bytes()));
+        let entry = (args.len() > 1).then(|| Header::of(&view).encode(&args))?;
+        let tagged = view.forward_tag().map(|tag| entry.view().with_forward_tag(tag));
+        Some(tagged.unwrap_or(entry).payload)
+    }
+
     /// Whether it [lists strings](Op::lists_strings) outside a session.
     pub(crate) fn lists_strings(&self) -> bool {
         self.op().lists_strings() && !self.has_tag()

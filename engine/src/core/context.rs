@@ -278,7 +278,7 @@ impl Context {
         self.estimate_reply(command).bytes
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn estimate_reply(&self, command: &Command) -> Estimate {
         Estimate::of(Replicas { groups: &self.groups, map: &self.config.map }, command)
     }

@@ -117,6 +117,7 @@ impl Groups {
         self.by_id.get(id.get() as usize)?.as_deref()
     }
 
+    #[inline(always)]
     pub(super) fn get_mut(&mut self, id: GroupId) -> Option<&mut Group> {
         self.changes += 1;
         self.by_id.get_mut(id.get() as usize)?.as_deref_mut()

@@ -1,6 +1,6 @@
 //! The leader's checks of a write, and its proposal.
 
-use coracle_raft::{GroupId, NodeId, ProposeError};
+use coracle_raft::{GroupId, LogPosition, NodeId, ProposeError};
 
 use crate::command::additions::Adds;
 use crate::command::encoding::Op;
@@ -96,44 +96,50 @@ pub(super) fn check(ctx: &mut Context, id: GroupId, task: &Task) -> Result<Surve
     }
 }
 
-/// Proposes a write that has passed the [`check`]. It comes back without an error if the leader
-/// does not know the time yet.
+/// Proposes a write that has passed the [`check`]; [`await_outcome`] must follow. It fails without
+/// an error if the leader does not know the time yet.
 #[inline(always)]
-#[expect(clippy::result_large_err, reason = "it hands the task back")]
 pub(super) fn append(
     ctx: &mut Context,
     id: GroupId,
-    mut task: Task,
+    task: &mut Task,
     survey: Survey,
-) -> Result<(), (Task, Option<ProposeError>)> {
-    // Also for a step of a batch: a sender on this node has no tag to ask with later.
-    let deadline = ctx.deadline();
+) -> Result<LogPosition, Option<ProposeError>> {
     time::ready_time(ctx, id);
     let are_eager = ctx.groups.are_eager;
     let group = &mut ctx.groups[id];
     if !group.stamp(&mut task.command, &ctx.clocks) {
-        return Err((task, None));
+        return Err(None);
     }
-    let (op, bytes) = (task.command.op(), task.command.payload().len());
-    let polled = (!are_eager && ctx.polls.are_in(id)).then(|| task.command.clone());
-    let expiring = survey.may_set_expiry.then(|| task.command.clone());
-    group
-        .propose(task, survey.replies_at_commit, deadline, &mut ctx.tally)
-        .map_err(|(task, error)| (task, Some(error)))?;
+    let (position, command) = (group.propose(task, &mut ctx.tally)?, &task.command);
     group.note_leaps(survey);
-    if let Some(write) = expiring {
-        group.note_expiries(&write.view(), &ctx.clocks);
+    if survey.may_set_expiry {
+        group.note_expiries(&command.view(), &ctx.clocks);
     }
-    if let Some(write) = polled {
-        ctx.polls.note_proposal(&group.store, &write.view());
+    if !are_eager && ctx.polls.are_in(id) {
+        ctx.polls.note_proposal(&group.store, &command.view());
     }
-    if matches!(op, Op::Finish | Op::Forget | Op::Release)
+    if matches!(command.op(), Op::Finish | Op::Forget | Op::Release)
         && !are_eager
         && !group.holds_urgent_read()
     {
-        ctx.tally.deferrable_bytes += bytes;
+        ctx.tally.deferrable_bytes += command.payload().len();
     }
     ctx.counters.proposals += 1;
     ctx.groups.mark_for_batch(id);
-    Ok(())
+    Ok(position)
+}
+
+/// Keeps the task of a write until its entry is committed or lost.
+#[inline(always)]
+pub(super) fn await_outcome(
+    ctx: &mut Context,
+    (id, position): (GroupId, LogPosition),
+    task: Task,
+    survey: Survey,
+) {
+    // Also for a step of a batch: a sender on this node has no tag to ask with later.
+    let deadline = ctx.deadline();
+    let early = survey.replies_at_commit;
+    ctx.groups[id].await_outcome(position, task, early, deadline);
 }

@@ -52,9 +52,24 @@ pub(super) struct Estimate {
     is_unknown: bool,
 }
 
+/// Whether the reply to a step may hold stored data.
+#[inline(always)]
+const fn has_data(step: &CommandView<'_>) -> bool {
+    matches!(step.op, Op::Script | Op::List) || matches!(step.old(), Old::Returned | Old::Elements)
+}
+
 impl Estimate {
     #[inline(always)]
     pub(super) fn of(here: Replicas<'_>, command: &Command) -> Self {
+        let has_steps = matches!(command.op(), Op::Fetch | Op::Exec | Op::Reads);
+        match has_steps || command.is_long() || has_data(&command.view()) {
+            true => Self::with_data(here, command),
+            false => Self::default(),
+        }
+    }
+
+    #[inline(never)]
+    fn with_data(here: Replicas<'_>, command: &Command) -> Self {
         let (mut estimate, view) = (Self::default(), command.view());
         match view.op {
             _ if command.is_long() => (estimate.keys, estimate.is_unknown) = (1, true),
@@ -81,19 +96,15 @@ impl Estimate {
 
     #[inline(always)]
     fn add_step(&mut self, here: Replicas<'_>, step: &CommandView<'_>) {
-        match step.old() {
-            _ if matches!(step.op, Op::Script | Op::List) => {
-                (self.keys, self.is_unknown) = (self.keys + 1, true);
-            }
-            Old::Returned | Old::Elements if step.op.is_multi_key() => {
+        match step.op {
+            _ if !has_data(step) => {}
+            Op::Script | Op::List => (self.keys, self.is_unknown) = (self.keys + 1, true),
+            op if op.is_multi_key() => {
                 for (position, key) in step.keys().enumerate() {
                     self.add_key(here, step, position, (step.slot_of(key), key));
                 }
             }
-            Old::Returned | Old::Elements => {
-                self.add_key(here, step, 0, (step.slot, step.first_key().unwrap_or_default()));
-            }
-            _ => {}
+            _ => self.add_key(here, step, 0, (step.slot, step.first_key().unwrap_or_default())),
         }
     }
 

@@ -23,76 +23,82 @@ pub struct KeyEvent<'a> {
     pub writer: u64,
 }
 
-/// Collects events. The default one drops them.
+/// Collects events. The default one drops them. Each write makes and moves some, so it is one word.
 #[derive(Debug, Default)]
-pub(crate) struct EventList {
+pub(crate) struct EventList(Option<Box<Recorded>>);
+
+#[derive(Debug, Default)]
+struct Recorded {
     bytes: Vec<u8>,
     last_key: Range<usize>,
     /// The offset at which each part but the first begins, and its place.
     parts: Vec<(usize, u16)>,
     /// The offset of the last part.
     part_start: usize,
-    is_recording: bool,
 }
 
 impl EventList {
     pub(crate) fn recording() -> Self {
-        Self { is_recording: true, ..Self::default() }
+        Self(Some(Box::default()))
     }
 
     #[inline(always)]
     pub(crate) fn push(&mut self, name: EventName, key: &[u8]) {
-        if !self.is_recording {
+        let Some(Recorded { bytes, last_key, part_start, .. }) = self.0.as_deref_mut() else {
             return;
-        }
-        if self.bytes.len() > self.part_start && self.bytes[self.last_key.clone()] == *key {
-            return self.bytes.push(name as u8 | SAME_KEY);
+        };
+        if bytes.len() > *part_start && bytes[last_key.clone()] == *key {
+            return bytes.push(name as u8 | SAME_KEY);
         }
         let [a, b, c, ..] = key.len().to_le_bytes();
-        self.bytes.extend_from_slice(&[name as u8, a, b, c]);
-        self.last_key = self.bytes.len()..self.bytes.len() + key.len();
-        self.bytes.extend_from_slice(key);
+        bytes.extend_from_slice(&[name as u8, a, b, c]);
+        *last_key = bytes.len()..bytes.len() + key.len();
+        bytes.extend_from_slice(key);
     }
 
     /// Gives the following events a *place* among those of their entry, which other buckets record
     /// apart. The first ones have place 0.
     pub(crate) fn begin_part(&mut self, place: u16) {
-        if self.is_recording {
-            self.part_start = self.bytes.len();
-            self.parts.push((self.part_start, place));
+        if let Some(list) = &mut self.0 {
+            list.part_start = list.bytes.len();
+            list.parts.push((list.part_start, place));
         }
     }
 
-    pub(crate) const fn has_parts(&self) -> bool {
-        !self.parts.is_empty()
+    #[inline]
+    pub(crate) fn has_parts(&self) -> bool {
+        self.0.as_ref().is_some_and(|list| !list.parts.is_empty())
     }
 
     /// Passes on the events of each place, which can be read by themselves.
     pub(crate) fn for_each_part(&self, mut take: impl FnMut(u16, &[u8])) {
-        let (mut start, mut place) = (0, 0);
-        for &(end, next) in &self.parts {
+        let (bytes, mut start, mut place) = (self.bytes(), 0, 0);
+        for &(end, next) in self.0.iter().flat_map(|list| &list.parts) {
             if start < end {
-                take(place, &self.bytes[start..end]);
+                take(place, &bytes[start..end]);
             }
             (start, place) = (end, next);
         }
-        take(place, &self.bytes[start..]);
+        take(place, &bytes[start..]);
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
-        self.bytes.is_empty()
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.bytes().is_empty()
     }
 
+    #[inline]
     pub(crate) fn bytes(&self) -> &[u8] {
-        &self.bytes
+        self.0.as_ref().map_or(&[], |list| &list.bytes)
     }
 
     #[inline]
     pub(crate) fn clear(&mut self) {
-        self.bytes.clear();
-        self.bytes.shrink_to(KEPT_BYTES);
-        self.parts.clear();
-        self.part_start = 0;
+        let Some(list) = &mut self.0 else { return };
+        list.bytes.clear();
+        list.bytes.shrink_to(KEPT_BYTES);
+        list.parts.clear();
+        list.part_start = 0;
     }
 }
 

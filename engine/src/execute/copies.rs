@@ -167,11 +167,6 @@ impl Copies {
         self.copy(key).is_some_and(|copied| copied.need >= need)
     }
 
-    /// Puts the keys, and so their changes, in ascending order.
-    pub(super) fn sort(&mut self) {
-        self.keys.sort_unstable_keys();
-    }
-
     /// The keys that have copies.
     pub(super) fn into_keys(self) -> Vec<Box<[u8]>> {
         self.keys.into_keys().collect()

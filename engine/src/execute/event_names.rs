@@ -4,7 +4,7 @@ use crate::EventName;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::{algebra, list, zadd, zcombine, zset};
 
-#[inline]
+#[inline(always)]
 pub(super) const fn of(view: &CommandView<'_>) -> EventName {
     use EventName::*;
     let flags = view.flags;

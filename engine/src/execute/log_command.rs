@@ -29,22 +29,26 @@ impl LogCommand<'_> {
     }
 
     /// Fails with the values that a write needs and that are not in memory.
-    #[inline]
+    #[inline(always)]
     pub(super) fn check_loaded(
         &self,
         bucket: &Bucket,
         values: &mut Values<'_>,
     ) -> Result<(), Vec<Wanted>> {
         match self.view.old() {
-            Old::Bytes => {}
-            Old::Returned if self.needs_reply => {}
+            Old::Bytes => self.check_keys(bucket, values),
+            Old::Returned if self.needs_reply => self.check_keys(bucket, values),
             Old::Ignored
             | Old::Metadata
             | Old::Short
             | Old::Returned
             | Old::Rows
-            | Old::Elements => return Ok(()),
+            | Old::Elements => Ok(()),
         }
+    }
+
+    #[inline(never)]
+    fn check_keys(&self, bucket: &Bucket, values: &mut Values<'_>) -> Result<(), Vec<Wanted>> {
         let items = self.view.keys().filter_map(|key| bucket.get(key, self.clock));
         let missing: Vec<_> =
             items.filter_map(|item| values.slice(item, &item.value().located()?).err()).collect();

@@ -89,7 +89,7 @@ pub(crate) fn apply(
     store: &mut Store,
     bucket_index: usize,
     values: &mut Values<'_>,
-    mut command: LogCommand<'_>,
+    command: &LogCommand<'_>,
     kinds: &mut ErrorKinds,
 ) -> Result<Reply, Vec<Wanted>> {
     if matches!(command.view.op, Op::Apply | Op::Prepare | Op::Stage) {
@@ -107,7 +107,7 @@ pub(crate) fn apply(
             });
         }
         if command.view.op.is_two_phase() {
-            return Ok(two_phase::execute(bucket, values, command));
+            return Ok(two_phase::execute(bucket, values, *command));
         }
         if command.view.op == Op::Resolve {
             let asked = Resolve::of(&command.view);
@@ -115,24 +115,38 @@ pub(crate) fn apply(
         } else if command.view.op == Op::Release {
             return Ok(holds::release(bucket, &command.view));
         }
-        // Any replica may be asked for a receipt or get a retry, so all of them compute the reply.
-        let (tag, session) = (command.view.forward_tag(), command.view.tag());
-        command.needs_reply |= tag.is_some() || session.is_some();
-        let reply = match session.map(|it| once::begin(bucket, &command, it)).transpose() {
-            Err(saved) => saved,
-            Ok(attempt) => {
-                let reply = write(bucket, values, &command, kinds)?;
-                if let Some(attempt) = attempt {
-                    once::finish(bucket, &command, attempt, &reply);
-                }
-                reply
-            }
-        };
-        if let Some(tag) = tag {
-            bucket.change_tables(|tables| tables.receipts.save(tag, &reply, command.clock.log));
+        match command.view.has_forward_tag() || command.view.has_tag() {
+            true => write_once(bucket, values, command, kinds),
+            false => write(bucket, values, command, kinds),
         }
-        Ok(reply)
     })
+}
+
+/// Executes a write with a tag, and saves its reply.
+#[inline(never)]
+fn write_once(
+    bucket: &mut Bucket,
+    values: &mut Values<'_>,
+    command: &LogCommand<'_>,
+    kinds: &mut ErrorKinds,
+) -> Result<Reply, Vec<Wanted>> {
+    // Any replica may be asked for a receipt or get a retry, so all of them compute the reply.
+    let command = &LogCommand { needs_reply: true, ..*command };
+    let session = command.view.tag();
+    let reply = match session.map(|it| once::begin(bucket, command, it)).transpose() {
+        Err(saved) => saved,
+        Ok(attempt) => {
+            let reply = write(bucket, values, command, kinds)?;
+            if let Some(attempt) = attempt {
+                once::finish(bucket, command, attempt, &reply);
+            }
+            reply
+        }
+    };
+    if let Some(tag) = command.view.forward_tag() {
+        bucket.change_tables(|tables| tables.receipts.save(tag, &reply, command.clock.log));
+    }
+    Ok(reply)
 }
 
 /// Executes a write or a transaction. If it lacks values, nothing is changed.

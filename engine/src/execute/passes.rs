@@ -137,7 +137,7 @@ pub(crate) struct Evaluation {
     pub(crate) results: Vec<Executed>,
     /// At most one for each key, and then notes and holds. The error is the reply to the client.
     pub(crate) changes: Result<Vec<Change>, Reply>,
-    /// Ascending, unless the command is large.
+    /// In the order of their first use.
     pub(crate) touched: Vec<Box<[u8]>>,
     /// Each with the position of the command that has raised it.
     pub(crate) questions: Vec<(usize, Question)>,
@@ -259,9 +259,6 @@ impl Workspace {
         let gets_expiry = |key| self.copies.expiry_source(key).is_some();
         let needs_round = self.pass.needs_round
             || self.known.iter().any(|(key, found)| found.is_from_follower && gets_expiry(key));
-        if self.room_bytes().is_none() {
-            self.copies.sort();
-        }
         let copies = mem::replace(&mut self.copies, Copies::new(0));
         let (touched, changes) = if has_failed || (self.has_questions() && !is_guess) {
             (copies.into_keys(), Ok(Vec::new()))

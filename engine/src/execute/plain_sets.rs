@@ -37,20 +37,15 @@ pub(crate) fn evaluate<'a>(
     }
     // The last value of a key counts. Slots are faster to compare than keys with a common prefix.
     pairs.sort_unstable_by_key(|&(slot, position, ..)| (slot, Reverse(position)));
-    let mut changes = Vec::with_capacity(pairs.len());
+    let (mut changes, mut touched) = (Vec::with_capacity(pairs.len()), Vec::new());
     for in_slot in pairs.chunk_by_mut(|a, b| a.0 == b.0) {
         in_slot.sort_by_key(|&(_, _, key, _)| key);
         for same in in_slot.chunk_by(|a, b| a.2 == b.2) {
             let (slot, _, key, value) = same[0];
             let header = Header::new(Op::Set, slot, WallMillis(0));
             changes.push(Change::Command(header.encode(&[key, value])));
+            touched.extend(has_locks.then(|| Box::from(key)));
         }
-    }
-    let mut touched = Vec::new();
-    if has_locks {
-        touched.extend(pairs.iter().map(|&(_, _, key, _)| Box::from(key)));
-        touched.sort_unstable();
-        touched.dedup();
     }
     Some(Evaluation {
         changes: Ok(changes),

@@ -243,7 +243,7 @@ impl Replica {
         let mut fetched = Fetched::new();
         loop {
             let mut values = Values::new(&mut self.cache, None, &fetched);
-            match execute::apply(&mut self.store, 0, &mut values, command, &mut Default::default())
+            match execute::apply(&mut self.store, 0, &mut values, &command, &mut Default::default())
             {
                 Ok(reply) => return reply,
                 Err(wanted) => {

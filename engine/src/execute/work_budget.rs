@@ -113,7 +113,7 @@ impl WorkBudget {
     }
 
     /// The work on collections so far, in elements that are looked at.
-    #[inline]
+    #[inline(always)]
     pub(super) const fn work(&self) -> u64 {
         (self.searched.get() + CHANGE_WEIGHT * self.changed.get()) as u64
     }

@@ -72,9 +72,11 @@ impl Journal {
             self.begin_chunk(index, size.max(CHUNK_BYTES));
         }
         let (chunk, len) = (&mut self.open, u32::try_from(events.len()).unwrap_or(u32::MAX));
-        chunk.bytes.extend_from_slice(&index.get().to_le_bytes());
-        chunk.bytes.extend_from_slice(&place.to_le_bytes());
-        chunk.bytes.extend_from_slice(&len.to_le_bytes());
+        let mut header = [0; HEADER_BYTES];
+        header[..8].copy_from_slice(&index.get().to_le_bytes());
+        header[8..10].copy_from_slice(&place.to_le_bytes());
+        header[10..].copy_from_slice(&len.to_le_bytes());
+        chunk.bytes.extend_from_slice(&header);
         chunk.bytes.extend_from_slice(events);
         (chunk.first, chunk.last, chunk.tick) =
             (chunk.first.min(index), chunk.last.max(index), tick);

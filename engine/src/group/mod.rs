@@ -217,25 +217,32 @@ impl Group {
             || self.sender.can_resume()
     }
 
-    /// Proposes a write, and keeps its task until the entry is committed or lost.
+    /// Proposes a write that was admitted.
     #[inline(always)]
-    #[expect(clippy::result_large_err, reason = "it hands the task back")]
     pub(crate) fn propose(
         &mut self,
+        task: &Task,
+        tally: &mut Tally,
+    ) -> Result<LogPosition, ProposeError> {
+        let command = &task.command;
+        let position = self.raft.propose(command.for_log())?;
+        if command.op().is_two_phase() {
+            self.locks.appended(position.index, command);
+        }
+        self.proposals.appended(task, position.term, tally);
+        Ok(position)
+    }
+
+    /// Keeps the task of that write until its entry is committed or lost.
+    #[inline(always)]
+    pub(crate) fn await_outcome(
+        &mut self,
+        position: LogPosition,
         task: Task,
         early: bool,
         deadline: u64,
-        tally: &mut Tally,
-    ) -> Result<(), (Task, ProposeError)> {
-        let position = match self.raft.propose(task.command.payload().clone()) {
-            Ok(position) => position,
-            Err(error) => return Err((task, error)),
-        };
-        if task.command.op().is_two_phase() {
-            self.locks.appended(position.index, &task.command);
-        }
-        self.proposals.push(position, task, early, deadline, tally);
-        Ok(())
+    ) {
+        self.proposals.push(position, task, early, deadline);
     }
 
     /// Proposes an entry of the group itself, for which nobody waits. `None` if that is refused.

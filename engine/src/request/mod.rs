@@ -199,16 +199,23 @@ pub(crate) struct Task {
     pub(crate) is_for_follower: bool,
     /// It reads all buckets, and everything that it must see is done in all of them.
     pub(crate) settled: bool,
+    /// What a read waits for, once it has had to.
+    pub(crate) waits: Option<Box<ReadWaits>>,
+    /// The newest batch whose eager commits it may depend on, or its answer may show.
+    pub(crate) follows: BatchSeq,
+    /// Tick from which it is given up where that is certain to be harmless.
+    pub(crate) deadline: u64,
+}
+
+/// Limits on what a read waits for. They are apart, because each task is moved many times.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReadWaits {
     /// A read that has met locks waits for those up to this entry, not for later ones.
     pub(crate) locks_up_to: LogIndex,
     /// A read that has met due fields waits for those up to this Unix time, not for later ones.
     pub(crate) fields_due_at: u64,
     /// The log time for whose clock entry a read waits; 0 if it does not.
     pub(crate) awaited_time: u64,
-    /// The newest batch whose eager commits it may depend on, or its answer may show.
-    pub(crate) follows: BatchSeq,
-    /// Tick from which it is given up where that is certain to be harmless.
-    pub(crate) deadline: u64,
 }
 
 impl Task {
@@ -219,22 +226,18 @@ impl Task {
         at: WallMillis,
         deadline: u64,
     ) -> Self {
-        let (via, read_mode, is_pipelined) = (Via::Plain, ReadMode::Leader, false);
-        let (hops, settled, locks_up_to) = (0, false, LogIndex::ZERO);
         Self {
             origin,
-            via,
-            read_mode,
-            is_pipelined,
+            via: Via::Plain,
+            read_mode: ReadMode::Leader,
+            is_pipelined: false,
             at,
             command,
-            hops,
+            hops: 0,
             follower_ticks: 0,
             is_for_follower: false,
-            settled,
-            locks_up_to,
-            fields_due_at: 0,
-            awaited_time: 0,
+            settled: false,
+            waits: None,
             follows: APPLIED,
             deadline,
         }

@@ -205,7 +205,7 @@ mod tests {
             let fetched = Fetched::new();
             let mut values = Values::new(&mut cache, None, &fetched);
             let mut kinds = ErrorKinds::default();
-            let reply = execute::apply(store, 0, &mut values, command, &mut kinds).unwrap();
+            let reply = execute::apply(store, 0, &mut values, &command, &mut kinds).unwrap();
             let outcome = TaskOutcome::applied(reply, &kinds);
             assert!(TaskOutcome::from_wire(outcome.clone().into_wire(), true) == outcome);
             match outcome {

@@ -37,7 +37,7 @@ impl Absences {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn end(&mut self, key: &[u8], hasher: &RandomState) {
         let Some(generations) = self.0.get_mut() else { return };
         let hash = hasher.hash_one(key);

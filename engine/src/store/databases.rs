@@ -117,11 +117,13 @@ impl Databases {
         self.others.iter_mut().find(|keys| keys.database == database)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get_or_create(&mut self, database: Database) -> &mut DatabaseKeys {
-        if database == Database::FIRST {
-            return &mut self.first;
-        }
+        if database == Database::FIRST { &mut self.first } else { self.other_or_new(database) }
+    }
+
+    #[inline(never)]
+    fn other_or_new(&mut self, database: Database) -> &mut DatabaseKeys {
         let found = self.others.binary_search_by_key(&database, |keys| keys.database);
         let position = found.unwrap_or_else(|position| {
             self.others.insert(position, DatabaseKeys::new(database, self.first.slots.len()));

@@ -16,7 +16,7 @@ pub(crate) fn item_digest(item: &Item, expires_at: u64) -> u64 {
 pub(super) struct KeyDigest(u64);
 
 impl KeyDigest {
-    #[inline]
+    #[inline(always)]
     pub(super) fn of(key: &[u8]) -> Self {
         Self(stable_hash(key, KEY_SEED))
     }
@@ -24,11 +24,10 @@ impl KeyDigest {
     #[inline(always)]
     pub(super) fn with(self, item: &Item, expires_at: u64) -> u64 {
         let numbers = mix(item.version.get() ^ 0x9E37_79B9_7F4A_7C15, expires_at ^ KEY_SEED);
-        let made = mix(
-            u64::from(item.checksum) ^ numbers,
-            item.value().len() as u64 ^ 0xA076_1D64_78BD_642F,
-        );
-        let small = match item.value() {
+        let value = item.value();
+        let made =
+            mix(u64::from(item.checksum) ^ numbers, value.len() as u64 ^ 0xA076_1D64_78BD_642F);
+        let small = match value {
             ValueRef::Memory(bytes) if bytes.len() <= SMALL_VALUE_BYTES => stable_hash(bytes, made),
             ValueRef::Collection(it) => {
                 let words = [it.kind() as u64, it.len() as u64, it.checksum()];

@@ -147,6 +147,7 @@ impl Store {
         self.clock = clock;
     }
 
+    #[inline]
     pub(crate) fn bucket(&self, slot: SlotId) -> Option<&Bucket> {
         self.buckets.get(self.index_of_slot(slot)?)
     }
@@ -179,9 +180,11 @@ impl Store {
     #[inline(always)]
     pub(crate) fn change<R>(&mut self, bucket_index: usize, f: impl FnOnce(&mut Bucket) -> R) -> R {
         let bucket = &mut self.buckets[bucket_index];
-        let before = *bucket.totals();
+        let expired = bucket.totals().expired;
+        self.totals.combine(bucket.totals(), usize::wrapping_sub);
         let result = f(bucket);
-        self.totals.exchange(&before, bucket.totals());
+        self.totals.combine(bucket.totals(), usize::wrapping_add);
+        self.totals.expired += bucket.totals().expired.saturating_sub(expired);
         if !bucket.garbage.is_empty() {
             self.garbage.append(&mut bucket.garbage);
         }

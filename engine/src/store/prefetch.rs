@@ -41,7 +41,7 @@ impl<'a> Prefetch<'a> {
     #[inline]
     pub(crate) fn finish(&mut self) {
         // A single lookup has no others to overlap with.
-        if self.0.len() > 1 {
+        if self.0.len() > 1 || self.0.first().is_some_and(|(_, it)| it.op() == Op::Apply) {
             look(&self.0);
         }
     }

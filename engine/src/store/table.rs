@@ -102,6 +102,18 @@ impl Walk {
     }
 }
 
+/// The table of a key among those behind the first, which only a slot with very many keys has.
+#[inline(never)]
+fn among<'a>(rest: &'a BTreeMap<u64, Table>, key: &[u8]) -> Option<&'a Table> {
+    rest.range(..=position(key)).next_back().map(|(_, table)| table)
+}
+
+/// The same, with the first position of the table.
+#[inline(never)]
+fn among_mut<'a>(rest: &'a mut BTreeMap<u64, Table>, key: &[u8]) -> Option<(u64, &'a mut Table)> {
+    rest.range_mut(..=position(key)).next_back().map(|(&start, table)| (start, table))
+}
+
 /// The keys of one slot.
 #[derive(Debug, Default)]
 pub(crate) struct SlotTable {
@@ -119,10 +131,9 @@ impl SlotTable {
     }
 
     /// The table that a key is in, if it is there.
+    #[inline(always)]
     pub(super) fn table(&self, key: &[u8]) -> &Table {
-        let Some(rest) = &self.rest else { return &self.first };
-        let before = rest.range(..=position(key)).next_back();
-        before.map_or(&self.first, |(_, table)| table)
+        self.rest.as_ref().and_then(|rest| among(rest, key)).unwrap_or(&self.first)
     }
 
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<&Item> {
@@ -249,14 +260,9 @@ impl SlotTable {
     }
 
     /// The table of a key and its first position.
+    #[inline(always)]
     fn table_mut(&mut self, key: &[u8]) -> (u64, &mut Table) {
-        match &mut self.rest {
-            None => (0, &mut self.first),
-            Some(rest) => match rest.range_mut(..=position(key)).next_back() {
-                Some((&start, table)) => (start, table),
-                None => (0, &mut self.first),
-            },
-        }
+        self.rest.as_mut().and_then(|rest| among_mut(rest, key)).unwrap_or((0, &mut self.first))
     }
 
     /// The table that begins at a position.

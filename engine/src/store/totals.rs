@@ -16,8 +16,9 @@ const DIRTY_BYTES: usize = 32;
 pub(crate) const SHORT_BYTES: usize = 8 << 10;
 const _: () = assert!(SMALL_VALUE_BYTES <= SHORT_BYTES, "no small string counts as long");
 
-/// The sizes and counts of a bucket, or their sums.
+/// The sizes and counts of a bucket, or their sums. They are aligned for vector instructions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[repr(C, align(16))]
 pub(crate) struct Totals {
     /// Bytes of memory.
     pub(crate) memory: usize,
@@ -61,20 +62,25 @@ impl Totals {
     }
 
     /// Updates a sum for a bucket whose totals changed from `before` to `after`.
-    ///
-    /// Those were checked for overflow item by item. Without checks, vector instructions do this.
     #[inline(always)]
     pub(crate) fn exchange(&mut self, before: &Self, after: &Self) {
-        macro_rules! exchange {
-            ($($field:ident),*) => {$(
-                self.$field = self.$field.wrapping_sub(before.$field).wrapping_add(after.$field);
-            )*};
-        }
-        exchange!(memory, dirty, data, collections, keys, expiring, timed_hashes, long);
-        exchange!(tables, staged, prepared, finishing, databases);
-        self.backlog.exchange(before.backlog, after.backlog);
+        self.combine(before, usize::wrapping_sub);
+        self.combine(after, usize::wrapping_add);
         // A bucket that comes in place of another starts counting at zero.
         self.expired += after.expired.saturating_sub(before.expired);
+    }
+
+    /// Adds the sizes of a bucket to a sum, or takes them out. That leaves `expired`.
+    ///
+    /// They were checked for overflow item by item. Without checks, vector instructions do this.
+    #[inline(always)]
+    pub(super) fn combine(&mut self, other: &Self, with: impl Fn(usize, usize) -> usize) {
+        macro_rules! combine {
+            ($($field:ident),*) => {$(self.$field = with(self.$field, other.$field);)*};
+        }
+        combine!(memory, dirty, data, collections, keys, expiring, timed_hashes, long);
+        combine!(tables, staged, prepared, finishing, databases);
+        self.backlog.0 = std::array::from_fn(|at| with(self.backlog.0[at], other.backlog.0[at]));
     }
 
     /// Whether any key or field expires.

@@ -236,7 +236,7 @@ impl Clients {
     }
 
     /// Delivers a reply of the engine.
-    pub(crate) fn reply(&mut self, token: Token, reply: Reply, context: &mut Context<'_>) {
+    pub(crate) fn reply(&mut self, token: Token, mut reply: Reply, context: &mut Context<'_>) {
         match token {
             changes::TOKEN => return changes::answered(reply, context),
             changes::ABANDON_TOKEN => {
@@ -257,7 +257,7 @@ impl Clients {
             if is_blocked && has_popped && context.freshness != Freshness::Current {
                 connection.state.has_withheld_reply = true;
             }
-            let reply = client_ids::answered(connection, token, reply, context);
+            client_ids::answered(connection, token, &mut reply, context);
             match connection.state.transaction.has_keyless() || connection.replies.has_unsynced() {
                 true => keyless::complete(connection, Some(token), reply, context),
                 false => connection.reply(token, reply),

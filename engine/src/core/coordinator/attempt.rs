@@ -27,7 +27,7 @@ use crate::core::coordinator::guard_state::Sequel;
 use crate::core::coordinator::guests::WHOLE_RUN;
 use crate::core::coordinator::large_state::Window;
 use crate::core::coordinator::plan::{Plan, ShardKeys};
-use crate::core::coordinator::queued::{QueueId, Queued};
+use crate::core::coordinator::queued::{Batch, QueueId};
 use crate::core::coordinator::queues::{Queues, SHORT_RUN};
 use crate::core::coordinator::reading::Reading;
 use crate::core::coordinator::shared_state::Shared;
@@ -66,7 +66,7 @@ pub(super) struct Attempt {
     pub(super) asked_at: u64,
     pub(super) patience_ticks: u64,
     pub(super) waited_ticks: u64,
-    pub(super) batch: Vec<Queued>,
+    pub(super) batch: Batch,
     pub(super) stage: Stage,
     pub(super) txn_id: TransactionId,
     /// The keys that it locks before it fetches.
@@ -96,7 +96,7 @@ impl Attempt {
     pub(super) fn new(
         id: u64,
         (queue, is_shared): (QueueId, bool),
-        batch: Vec<Queued>,
+        batch: Batch,
         shared: &mut Shared,
     ) -> Self {
         shared.txn_number += 1;
@@ -149,7 +149,7 @@ impl Attempt {
     }
 
     pub(super) fn declared(&self) -> Plan<'_> {
-        let mut plan = Plan::default();
+        let mut plan = Plan::with_capacity(self.batch.iter().map(|it| it.key_count).sum());
         self.batch.iter().for_each(|it| plan.add_declared(&it.task.command));
         plan
     }

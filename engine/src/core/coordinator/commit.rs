@@ -127,6 +127,9 @@ impl Attempt {
             shards.get_or_default(group).push(part);
         }
         // An entry replaces or releases the earlier locks only of the buckets that it names.
+        if !self.locks.is_empty() {
+            pass.touched.sort_unstable();
+        }
         for shard in &self.locks {
             let untouched =
                 shard.keys.iter().filter(|key| pass.touched.binary_search(key).is_err());

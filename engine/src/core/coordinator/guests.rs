@@ -37,7 +37,7 @@ impl Attempt {
                 Stage::Locking | Stage::Evaluating | Stage::Listing | Stage::AskingNode
             )
             && (self.stage != Stage::Delegating || planted(Bug::SiblingTimeoutRepeatsBatch))
-            && self.batch.iter().any(Queued::leaves_on_conflict)
+            && self.batch.iter().any(|it| it.leaves_on_conflict())
     }
 
     /// Frees the commands that do not need the shards whose answers are missing.
@@ -85,7 +85,7 @@ impl Attempt {
             && known.values().any(|it| it.value.len() > GUEST_BYTES_MAX)
         {
             let mut clients = BTreeSet::new();
-            let leaves = |it: &mut Queued| {
+            let leaves = |it: &mut Box<Queued>| {
                 if edits_long(it) {
                     it.dismiss(WHOLE_RUN);
                     clients.insert(it.client());

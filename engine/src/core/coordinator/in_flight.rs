@@ -40,8 +40,8 @@ impl InFlight {
             && !planted(Bug::SecondDelegationOvertakes)
     }
 
-    pub(super) fn add(&mut self, attempt: u64, batch: &[Queued]) {
-        let mut connections: Connections = batch.iter().map(Queued::client).collect();
+    pub(super) fn add(&mut self, attempt: u64, batch: &[Box<Queued>]) {
+        let mut connections: Connections = batch.iter().map(|it| it.client()).collect();
         connections.dedup();
         connections.sort_unstable();
         self.delegations.push((attempt, connections));

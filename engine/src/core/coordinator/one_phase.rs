@@ -6,7 +6,6 @@
 
 use coracle_raft::GroupId;
 
-use crate::command::encoding::Op;
 use crate::command::{Command, two_phase};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
@@ -49,17 +48,18 @@ impl Attempt {
             return false;
         };
         let mut unit = Vec::with_capacity(tasks.len());
-        for (at, (((&id, parts), task), survey)) in
+        for (at, (((&id, parts), mut task), survey)) in
             shards.iter().zip(tasks).zip(surveys).enumerate()
         {
-            // A condition has done its work, unless it records the time of a script.
-            if parts.iter().all(|part| part.op() == Op::Unchanged && part.view().at.0 == 0) {
+            if parts.iter().all(|part| part.view().is_spent_by_check()) {
                 (self.asks[first_ask + at], self.unanswered) = (None, self.unanswered - 1);
                 continue;
             }
-            let is_appended = proposal::append(ctx, id, task, survey).is_ok();
-            assert!(is_appended, "{id} refuses its part of a one-phase commit");
-            unit.push((id, ctx.groups[id].raft.last_index()));
+            let Ok(position) = proposal::append(ctx, id, &mut task, survey) else {
+                unreachable!("{id} refuses its part of a one-phase commit")
+            };
+            proposal::await_outcome(ctx, (id, position), task, survey);
+            unit.push((id, position.index));
         }
         ctx.eager.order.note(unit);
         true

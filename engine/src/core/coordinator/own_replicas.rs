@@ -67,7 +67,23 @@ impl<'a> OwnReplicas<'a> {
 
     /// `None` if the key has to be fetched.
     pub(super) fn read(&mut self, key: &[u8], need: Need) -> Option<Found> {
-        let slot = SlotId::of_key(key);
+        self.read_in(SlotId::of_key(key), key, need)
+    }
+
+    /// The same for all keys of a shard.
+    fn read_all(&mut self, shard: &ShardKeys) -> Option<Vec<Found>> {
+        let keys = Vec::from_iter(shard.keys.iter().map(|key| (SlotId::of_key(key), &**key)));
+        self.open(shard.group)?.prefetch(&keys);
+        let mut found = Vec::with_capacity(keys.len());
+        for (at, (slot, key)) in keys.into_iter().enumerate() {
+            let need = if at < shard.with_values { shard.need } else { Need::Metadata };
+            found.push(self.read_in(slot, key, need)?);
+        }
+        Some(found)
+    }
+
+    #[inline]
+    fn read_in(&mut self, slot: SlotId, key: &[u8], need: Need) -> Option<Found> {
         let group = self.map.group_of_slot(slot);
         self.open(group)?;
         let (replica, reading) = (self.opened.get(&group)?.as_ref()?, &mut *self.reading);
@@ -125,7 +141,7 @@ impl Attempt {
         own.takes_previews = own.is_used
             && self.batch.iter().all(|it| it.conflicts == 0 && !it.task.command.needs_leaders());
         // A stale read would count as contention of a shared queue.
-        own.uses_followers = !self.is_shared && !self.batch.iter().any(needs_round);
+        own.uses_followers = !self.is_shared && !self.batch.iter().any(|it| needs_round(it));
     }
 
     /// A fetch. It takes previews unless the attempt may need stored versions, or has met rivals.
@@ -157,12 +173,9 @@ impl Attempt {
         ctx: &mut Context,
     ) -> Result<(), ShardKeys> {
         let bytes = self.reading.bytes;
-        let mut replicas = OwnReplicas::new(&mut self.reading, ctx);
-        let need = |at| if at < shard.with_values { shard.need } else { Need::Metadata };
-        let keys = shard.keys.iter().enumerate();
-        let found: Option<Vec<_>> = keys.map(|(at, key)| replicas.read(key, need(at))).collect();
-        drop(replicas);
+        let found = OwnReplicas::new(&mut self.reading, ctx).read_all(&shard);
         if let Some(found) = found {
+            self.reading.known.reserve(found.len());
             self.reading.known.extend(shard.keys.into_iter().zip(found));
             return Ok(());
         }

@@ -15,7 +15,12 @@ const RIVALS_MAX: usize = 16;
 
 impl Coordinator {
     /// Puts a single command into a queue, and returns that.
-    pub(super) fn place(&mut self, mut queued: Queued, place: Place, ctx: &Context) -> QueueId {
+    pub(super) fn place(
+        &mut self,
+        mut queued: Box<Queued>,
+        place: Place,
+        ctx: &Context,
+    ) -> QueueId {
         let (queues, command) = (&mut self.queues, &queued.task.command);
         if !may_share_queue(command) {
             (queued.is_alone, queued.names) = (true, Names::new());

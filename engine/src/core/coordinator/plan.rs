@@ -1,8 +1,10 @@
 //! Sorts keys by shard.
 
-use std::collections::BTreeMap;
+use std::hash::BuildHasherDefault;
 
+use ahash::AHasher;
 use coracle_raft::GroupId;
+use indexmap::IndexMap;
 
 use crate::command::Command;
 use crate::core::context::Context;
@@ -11,9 +13,9 @@ use crate::execute::fetch::Need;
 use crate::sorted::SortedMap;
 use crate::{ClusterMap, SlotId};
 
-/// Keys, each with the most that is needed of it.
+/// Keys in the order in which they were added, each with the most that is needed of it.
 #[derive(Debug, Default)]
-pub(super) struct Plan<'a>(BTreeMap<&'a [u8], Need>);
+pub(super) struct Plan<'a>(IndexMap<&'a [u8], Need, BuildHasherDefault<AHasher>>);
 
 /// The keys of a plan in one shard.
 #[derive(Debug)]
@@ -35,6 +37,10 @@ impl ShardKeys {
 }
 
 impl<'a> Plan<'a> {
+    pub(super) fn with_capacity(key_count: usize) -> Self {
+        Self(IndexMap::with_capacity_and_hasher(key_count, BuildHasherDefault::new()))
+    }
+
     pub(super) fn add(&mut self, key: &'a [u8], need: Need) {
         self.0.entry(key).and_modify(|most| *most = need.max(*most)).or_insert(need);
     }
@@ -68,11 +74,11 @@ impl<'a> Plan<'a> {
     /// By ascending number, the order in which locks may be waited for.
     pub(super) fn into_shards(self, map: &ClusterMap) -> Vec<ShardKeys> {
         let mut shards = SortedMap::new();
-        let (with_values, others): (Vec<_>, Vec<_>) =
-            self.0.into_iter().partition(|key| key.1 >= Need::Value);
-        for (key, need) in with_values.into_iter().chain(others) {
+        let those = |has_value| self.0.iter().filter(move |it| (*it.1 >= Need::Value) == has_value);
+        let share = self.len() / map.group_count() as usize;
+        for (&key, &need) in those(true).chain(those(false)) {
             let group = map.group_of_key(key);
-            let new = || ShardKeys { group, keys: Vec::new(), with_values: 0, need };
+            let new = || ShardKeys { group, keys: Vec::with_capacity(share), with_values: 0, need };
             let shard = shards.get_or_insert_with(group, new);
             shard.keys.push(key.into());
             shard.with_values += usize::from(need >= Need::Value);

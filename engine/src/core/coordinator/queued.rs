@@ -24,6 +24,9 @@ const SIBLING_CONFLICTS_MAX: u32 = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::core) struct QueueId(pub(super) u64);
 
+/// Commands in their order. They go to and fro between queues and attempts, so each has a box.
+pub(super) type Batch = Vec<Box<Queued>>;
+
 /// A command that is not answered yet.
 #[derive(Debug)]
 pub(super) struct Queued {
@@ -70,7 +73,7 @@ pub(super) struct Queued {
 
 impl Queued {
     /// `names` may be left out for a shared queue.
-    pub(super) fn new(task: Task, names: Names, ctx: &Context) -> Self {
+    pub(super) fn new(task: Task, names: Names, ctx: &Context) -> Box<Self> {
         let (command, map) = (&task.command, &ctx.config.map);
         // The attempts at a large command find its other shards.
         let is_large = command.size() == Size::Large;
@@ -97,7 +100,7 @@ impl Queued {
         groups.dedup();
         // A large one would leave no room for any other.
         let command_bytes = if is_large { 0 } else { 2 * task.size_bytes() };
-        Self {
+        Box::new(Self {
             queue: QueueId(0),
             is_guest: false,
             is_from_sibling: false,
@@ -122,7 +125,7 @@ impl Queued {
             large: None,
             bytes: size_of::<Self>() + command_bytes + KEY_BYTES * key_count,
             task,
-        }
+        })
     }
 
     /// From now on it is executed as a large command, for which earlier attempts do not count.

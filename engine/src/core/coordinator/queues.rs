@@ -19,7 +19,7 @@ use crate::core::context::Context;
 use crate::core::coordinator::batching::{Connection, Names};
 use crate::core::coordinator::in_flight::InFlight;
 use crate::core::coordinator::large_turn::LargeTurn;
-use crate::core::coordinator::queued::{QueueId, Queued};
+use crate::core::coordinator::queued::{Batch, QueueId, Queued};
 use crate::core::coordinator::sharing::Sharing;
 use crate::execute::large::Planner;
 use crate::execute::listings::Listing;
@@ -55,7 +55,7 @@ pub(in crate::core) enum Place {
 /// The commands that wait for a batch, and what earlier batches have learned.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    commands: VecDeque<Queued>,
+    commands: VecDeque<Box<Queued>>,
     is_shared: bool,
     /// Keys that every attempt locks before it fetches, each with the tick at which it leaves.
     pub(super) lock_set: BTreeMap<Box<[u8]>, u64>,
@@ -213,7 +213,7 @@ impl Queues {
     }
 
     /// Puts a command at the end of a queue.
-    pub(super) fn push(&mut self, id: QueueId, mut command: Queued) {
+    pub(super) fn push(&mut self, id: QueueId, mut command: Box<Queued>) {
         let queue = self.queues.entry(id).or_default();
         if queue.is_shared {
             (command.is_guest, command.names) = (true, Names::new());
@@ -237,7 +237,7 @@ impl Queues {
     }
 
     /// The commands that are in no batch.
-    pub(super) fn waiting(&mut self) -> impl Iterator<Item = &mut Queued> {
+    pub(super) fn waiting(&mut self) -> impl Iterator<Item = &mut Box<Queued>> {
         self.queues.values_mut().flat_map(|queue| &mut queue.commands)
     }
 
@@ -271,7 +271,7 @@ impl Queues {
     }
 
     /// Takes the next batch out of a queue that has no attempt. It is empty if none can begin.
-    pub(super) fn begin(&mut self, id: QueueId, ctx: &mut Context) -> Vec<Queued> {
+    pub(super) fn begin(&mut self, id: QueueId, ctx: &mut Context) -> Batch {
         let mut batch = Vec::new();
         let is_free = |queue: &&mut Box<Queue>| !queue.is_busy && !queue.awaits_delegations();
         let Some(queue) = self.queues.get_mut(&id).filter(is_free) else {
@@ -305,23 +305,23 @@ impl Queues {
 
     /// Adds the first commands that can finish to a batch, and refuses those whose time is over.
     /// The commands of one client keep their order.
-    pub(super) fn fill(&mut self, id: QueueId, batch: &mut Vec<Queued>, ctx: &mut Context) {
+    pub(super) fn fill(&mut self, id: QueueId, batch: &mut Batch, ctx: &mut Context) {
         let (mut passed, mut clients, mut has_waiting_large) = (Vec::new(), BTreeSet::new(), false);
         let size = |it: &Queued| (it.key_count, it.task.command.payload().len());
         let (mut keys, mut bytes) =
-            batch.iter().map(size).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+            batch.iter().map(|it| size(it)).fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
         let counts = |it: &Queued| !it.is_guest || it.task.command.has_script();
         let mut count = batch.iter().filter(|it| counts(it)).count();
         // Delegations to a leader must stay in its shard, so they get no batch with the others.
         let kind = |it: &Queued| it.delegation().map(|_| it.is_from_sibling);
-        let mut batch_kind = batch.iter().find_map(kind);
+        let mut batch_kind = batch.iter().find_map(|it| kind(it));
         batch.reserve(self.get(id).commands.len().min(BATCH_KEYS_MAX));
         while count < BATCH_MAX
             && batch.len() < BATCH_KEYS_MAX
             && batch.first().is_none_or(|first| !first.is_alone)
         {
             let queue = self.get(id);
-            let fits = |next: &mut Queued| {
+            let fits = |next: &mut Box<Queued>| {
                 let fits = keys + size(next).0 <= BATCH_KEYS_MAX
                     && bytes + size(next).1 <= BATCH_BYTES_MAX
                     && batch_kind.zip(kind(next)).is_none_or(|(a, b)| a == b);
@@ -408,7 +408,7 @@ impl Queues {
     }
 
     /// Returns commands to the front of their queue, or to their pipelines if they are dismissed.
-    pub(super) fn put_back(&mut self, id: QueueId, commands: Vec<Queued>) {
+    pub(super) fn put_back(&mut self, id: QueueId, commands: Batch) {
         let evicts = !self.stopped.is_empty() || commands.iter().any(|it| it.leaves.is_some());
         let queue = &mut self.get(id).commands;
         commands.into_iter().rev().for_each(|command| queue.push_front(command));
@@ -422,7 +422,7 @@ impl Queues {
         let mut leaving: BTreeMap<_, _> =
             mem::take(&mut self.stopped).into_iter().map(|it| (it, 1)).collect();
         let first = self.evicted.len();
-        for command in mem::take(&mut self.get(id).commands) {
+        for mut command in mem::take(&mut self.get(id).commands) {
             let earlier = command.client().and_then(|client| leaving.get(&client).copied());
             let Some(serial) = earlier.or(command.leaves) else {
                 self.get(id).commands.push_back(command);
@@ -431,8 +431,8 @@ impl Queues {
             if !planted(Bug::FallbackPassesCut) {
                 leaving.extend(command.client().map(|client| (client, serial)));
             }
-            let task = self.remove(command);
-            self.evicted.push((task, serial));
+            self.remove(&mut command);
+            self.evicted.push((command.task, serial));
         }
         self.evicted[first..].reverse();
     }
@@ -444,7 +444,7 @@ impl Queues {
     }
 
     /// The attempt of a queue has delegated its batch, so the next one can begin.
-    pub(super) fn begin_delegation(&mut self, id: QueueId, attempt: u64, batch: &[Queued]) {
+    pub(super) fn begin_delegation(&mut self, id: QueueId, attempt: u64, batch: &[Box<Queued>]) {
         let queue = self.get(id);
         queue.in_flight.add(attempt, batch);
         queue.is_busy = false;
@@ -460,7 +460,7 @@ impl Queues {
     }
 
     /// Only a planted bug puts commands there.
-    pub(super) fn put_last(&mut self, id: QueueId, commands: Vec<Queued>) {
+    pub(super) fn put_last(&mut self, id: QueueId, commands: Batch) {
         self.get(id).commands.extend(commands);
     }
 
@@ -468,7 +468,7 @@ impl Queues {
     /// commands of that may be in the queue already. [`Queues::put_back`] must follow.
     pub(super) fn answer(
         &mut self,
-        command: Queued,
+        command: Box<Queued>,
         outcome: impl Into<TaskOutcome>,
         ctx: &mut Context,
     ) {
@@ -479,7 +479,7 @@ impl Queues {
     pub(super) fn answer_showing(
         &mut self,
         batch: BatchSeq,
-        command: Queued,
+        mut command: Box<Queued>,
         outcome: TaskOutcome,
         ctx: &mut Context,
     ) {
@@ -493,16 +493,16 @@ impl Queues {
             self.stopped.extend(command.client());
         }
         ctx.out.reply_showing(batch.max(command.task.follows), origin, outcome);
-        self.remove(command);
+        self.remove(&mut command);
     }
 
     #[inline]
-    fn remove(&mut self, mut command: Queued) -> Task {
+    fn remove(&mut self, command: &mut Queued) {
         self.bytes -= command.bytes;
         self.leftovers.extend(command.large.take().and_then(|large| large.planner));
         let (id, is_delegated) = (command.queue, command.delegation().is_some());
         if command.names.is_empty() && !is_delegated {
-            return command.task;
+            return;
         }
         let queue = self.get(id);
         queue.delegated_count -= usize::from(is_delegated);
@@ -510,7 +510,6 @@ impl Queues {
             true => self.forget(id, &command.names),
             false => queue.kept_names.extend_from_slice(&command.names),
         }
-        command.task
     }
 
     /// Keeps a read of the keyspace for the later attempts at a command.

@@ -113,7 +113,7 @@ impl Reading {
 impl Attempt {
     /// See [`Reading::is_blind`].
     pub(super) fn is_blind(&self) -> bool {
-        self.batch.iter().all(Queued::is_blind)
+        self.batch.iter().all(|it| it.is_blind())
     }
 
     pub(super) fn fetch_declared(&mut self, work: &mut Work<'_>) {
@@ -326,7 +326,7 @@ impl Attempt {
             listings: it.listings.clone(),
             answers: reading.answers.clone(),
         };
-        (self.batch.iter().map(member).collect(), workspace)
+        (self.batch.iter().map(|it| member(it)).collect(), workspace)
     }
 
     /// Adds the time of a pass or a wait to the deadlines: scripts have a time limit of their own.

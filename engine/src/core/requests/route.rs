@@ -241,7 +241,7 @@ impl Core {
     }
 
     #[inline(always)]
-    fn propose(&mut self, id: GroupId, task: Task) -> Routed {
+    fn propose(&mut self, id: GroupId, mut task: Task) -> Routed {
         if self.ctx.groups[id].is_fenced(&task.command) {
             return self.route_to_leader(id, None, task);
         }
@@ -267,23 +267,22 @@ impl Core {
         if planted(Bug::ReplySavedBeforeCommit) && has_appended(ctx, id, &task.command) {
             return self.answer_now(&task, Reply::OK);
         }
-        match proposal::append(ctx, id, task, survey) {
-            Ok(()) => {
+        match proposal::append(ctx, id, &mut task, survey) {
+            Ok(position) => {
+                proposal::await_outcome(ctx, (id, position), task, survey);
                 if ctx.groups[id].has_commands_to_release() {
                     self.release_held(id);
                 }
                 Routed::Appended
             }
-            Err((task, None)) if task.is_pipelined => {
-                self.answer_now(&task, TaskOutcome::OutOfOrder)
-            }
-            Err((task, None)) => self.park(id, task),
-            Err((task, Some(ProposeError::TooManyUncommitted { .. }))) => {
+            Err(None) if task.is_pipelined => self.answer_now(&task, TaskOutcome::OutOfOrder),
+            Err(None) => self.park(id, task),
+            Err(Some(ProposeError::TooManyUncommitted { .. })) => {
                 ctx.counters.refused_overload += 1;
                 let limit = ctx.config.inflight_bytes_max;
                 self.answer_now(&task, overloaded("uncommitted bytes of the group", limit))
             }
-            Err((task, _)) => self.route_to_leader(id, None, task),
+            Err(_) => self.route_to_leader(id, None, task),
         }
     }
 

@@ -247,12 +247,12 @@ pub(in crate::core) fn blocked_bytes_max(ctx: &Context) -> usize {
 }
 
 /// The highest level of this core and its peers.
-#[inline]
+#[inline(always)]
 pub(in crate::core) fn worst_level(ctx: &Context) -> MemoryLevel {
     ctx.memory_reports.short_cores.iter().map(|it| it.1).fold(level(ctx), Ord::max)
 }
 
-#[inline]
+#[inline(always)]
 fn level(ctx: &Context) -> MemoryLevel {
     let budget = ctx.config.memory_budget_bytes as u64;
     let capacity = ctx.memory_reports.capacity_bytes.unwrap_or(budget);
@@ -266,6 +266,7 @@ fn level(ctx: &Context) -> MemoryLevel {
 }
 
 /// Of the whole node.
+#[cold]
 fn backlog_bytes(ctx: &Context) -> u64 {
     let mut backlog = ctx.memory_reports.backlog_elsewhere.0;
     backlog.exchange(Backlog::default(), ctx.groups.totals().backlog);

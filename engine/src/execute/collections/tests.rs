@@ -111,7 +111,7 @@ impl Shard {
                 )
             });
         }
-        let reply = execute::apply(&mut self.store, 0, values, entry, &mut ErrorKinds::default());
+        let reply = execute::apply(&mut self.store, 0, values, &entry, &mut ErrorKinds::default());
         assert_eq!(self.store.digest(), self.store.digest_of_items());
         reply.expect("nothing is on disk")
     }

@@ -73,13 +73,24 @@ impl<'a> Keys<'a> {
         items: Items<'a>,
         values: &'a mut Values<'_>,
         view: &'a CommandView<'a>,
+        clocks: (LogClock, LogClock),
+        budget: &'a WorkBudget,
+    ) -> Self {
+        Self::new(items, values, view, clocks, budget, (None, true, None))
+    }
+
+    #[inline(always)]
+    fn new(
+        items: Items<'a>,
+        values: &'a mut Values<'_>,
+        view: &'a CommandView<'a>,
         (clock, now): (LogClock, LogClock),
         budget: &'a WorkBudget,
+        (origin, needs_reply, event): (Option<Origin<'a>>, bool, Option<EventName>),
     ) -> Self {
         let events = &mut values.events;
         let values = Values::new(values.cache, values.raft, values.fetched);
         let (values, has_read_bytes) = (RefCell::new(values), Cell::new(false));
-        let (origin, needs_reply, lookups) = (None, true, Cell::default());
         Self {
             items,
             values,
@@ -90,9 +101,9 @@ impl<'a> Keys<'a> {
             origin,
             needs_reply,
             has_read_bytes,
-            lookups,
+            lookups: Cell::default(),
             events,
-            event: None,
+            event,
         }
     }
 
@@ -105,9 +116,9 @@ impl<'a> Keys<'a> {
         budget: &'a WorkBudget,
     ) -> Self {
         let LogCommand { ref view, payload, location, index, clock, needs_reply } = *command;
-        let origin = Some(Origin { payload, location, index });
-        let keys = Self::for_read(items, values, view, (clock, clock), budget);
-        Self { origin, needs_reply, event: Some(event_names::of(view)), ..keys }
+        let (origin, event) = (Origin { payload, location, index }, event_names::of(view));
+        let write = (Some(origin), needs_reply, Some(event));
+        Self::new(items, values, view, (clock, clock), budget, write)
     }
 
     /// The time of the command.

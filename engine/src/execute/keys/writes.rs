@@ -23,7 +23,7 @@ use crate::values::located::Located;
 
 impl<'a> Keys<'a> {
     /// Makes an event that no change implies.
-    #[inline]
+    #[inline(always)]
     pub(in crate::execute) fn notify(&mut self, name: EventName, key: &[u8]) {
         self.events.push(name, key);
     }

@@ -6,7 +6,7 @@ pub(crate) mod shares;
 use std::collections::VecDeque;
 use std::mem;
 
-use coracle_raft::{LogIndex, LogPosition};
+use coracle_raft::{LogIndex, LogLocation, LogPosition};
 
 use crate::command::encoding::{CommandView, Op};
 use crate::command::two_phase::RECEIPTS;
@@ -22,7 +22,7 @@ use crate::group::time::{clock_with, is_stamped};
 use crate::group::turn::{Tally, Turn, ValueWait, WORK_PER_TURN, Waiter};
 use crate::planted::{Bug, planted};
 use crate::reply::ErrorKinds;
-use crate::request::{Origin, Outbox, TaskOutcome};
+use crate::request::{Origin, Outbox, Requester, TaskOutcome};
 use crate::store::{DropQueue, LogClock, PREFETCHED_KEYS, Prefetch};
 use crate::values::located::{Fetched, NOT_FETCHED, Wanted};
 use crate::{Database, EventName, Reply, execute};
@@ -73,6 +73,7 @@ impl Group {
     }
 
     /// Whether the next committed entry may be applied.
+    #[inline(always)]
     pub(crate) fn can_apply(&self) -> bool {
         let is_written = |next: &Committed| self.backlog.locations().get(next.position).is_some();
         !self.blocked.is_full()
@@ -85,6 +86,7 @@ impl Group {
     }
 
     /// Whether an entry concerns all buckets, and clients wait for what comes before it in some.
+    #[inline(always)]
     fn must_wait(&self, next: &Committed) -> bool {
         let flushes_all =
             |it: &Command| it.op() == Op::Flush && it.view().flushed_database().is_none();
@@ -164,10 +166,7 @@ impl Group {
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
             for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
-                let (location, requester) = (None, None);
-                let step =
-                    BlockedStep::Write { index, command, location, before, clock, requester };
-                self.execute_in_order(bucket, step, turn);
+                self.write_in_order(bucket, command, (index, None), [before, clock], None, turn);
             }
             // All others were answered at commit.
             if let Some(requester) = requester {
@@ -181,8 +180,36 @@ impl Group {
             }
             return;
         };
-        let step = BlockedStep::Write { index, command, location, before, clock, requester };
-        self.execute_in_order(bucket, step, turn);
+        self.write_in_order(bucket, command, (index, location), [before, clock], requester, turn);
+    }
+
+    /// Executes a write, unless it must wait for a value, or behind one that does.
+    #[inline(always)]
+    fn write_in_order(
+        &mut self,
+        bucket: usize,
+        command: Command,
+        (index, location): (LogIndex, Option<LogLocation>),
+        [before, clock]: [LogClock; 2],
+        requester: Option<Requester>,
+        turn: &mut Turn<'_, '_>,
+    ) {
+        let step =
+            |command| BlockedStep::Write { index, command, location, before, clock, requester };
+        if self.must_queue(bucket) {
+            return self.blocked.push(bucket, step(command));
+        }
+        let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
+        let write = LogCommand { view, payload, location, index, clock, needs_reply };
+        let result = self.write(bucket, (&command, write), requester.as_ref(), &NOT_FETCHED, turn);
+        if let Err(wanted) = result {
+            self.block(bucket, wanted, Fetched::new(), step(command), VecDeque::new(), turn);
+        }
+    }
+
+    #[inline]
+    fn must_queue(&self, bucket: usize) -> bool {
+        self.blocked.holds(bucket) && !planted(Bug::StalledBucketOvertaken)
     }
 
     /// A forwarded entry on several buckets has its receipt in the bucket of its slot, and so has
@@ -207,13 +234,11 @@ impl Group {
         }
     }
 
-    /// Executes a command, unless it must wait for a value, or behind one that does.
-    #[inline(always)]
-    fn execute_in_order(&mut self, bucket: usize, mut step: BlockedStep, turn: &mut Turn<'_, '_>) {
-        if self.blocked.holds(bucket) && !planted(Bug::StalledBucketOvertaken) {
-            self.blocked.push(bucket, step);
-        } else if let Err(wanted) = self.execute(bucket, &mut step, &NOT_FETCHED, turn) {
-            self.block(bucket, wanted, Fetched::new(), step, VecDeque::new(), turn);
+    /// Does a step that is no write, unless it must wait behind one.
+    fn execute_in_order(&mut self, bucket: usize, step: BlockedStep, turn: &mut Turn<'_, '_>) {
+        match self.must_queue(bucket) {
+            true => self.blocked.push(bucket, step),
+            false => self.execute_other(bucket, &step, turn),
         }
     }
 
@@ -221,11 +246,7 @@ impl Group {
     #[cold]
     fn sweep(&mut self, index: LogIndex, clock: LogClock, max: usize, turn: &mut Turn<'_, '_>) {
         for bucket in 0..self.store.buckets().len() {
-            let step = BlockedStep::Sweep { index, clock, max };
-            match self.blocked.holds(bucket) {
-                true => self.blocked.push(bucket, step),
-                false => self.execute_other(bucket, &step, turn),
-            }
+            self.execute_in_order(bucket, BlockedStep::Sweep { index, clock, max }, turn);
         }
         self.time.set_behind_expiry(self.store.buckets_due(clock) > 0);
     }
@@ -268,17 +289,30 @@ impl Group {
     fn execute(
         &mut self,
         bucket: usize,
-        step: &mut BlockedStep,
+        step: &BlockedStep,
         fetched: &Fetched,
         turn: &mut Turn<'_, '_>,
     ) -> Result<(), Vec<Wanted>> {
-        let &mut BlockedStep::Write {
-            index, ref command, location, clock, ref mut requester, ..
-        } = step
+        let &BlockedStep::Write { index, ref command, location, clock, ref requester, .. } = step
         else {
             self.execute_other(bucket, step, turn);
             return Ok(());
         };
+        let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
+        let write = LogCommand { view, payload, location, index, clock, needs_reply };
+        self.write(bucket, (command, write), requester.as_ref(), fetched, turn)
+    }
+
+    /// The same for a write.
+    fn write(
+        &mut self,
+        bucket: usize,
+        (command, applied): (&Command, LogCommand<'_>),
+        requester: Option<&Requester>,
+        fetched: &Fetched,
+        turn: &mut Turn<'_, '_>,
+    ) -> Result<(), Vec<Wanted>> {
+        let LogCommand { ref view, index, .. } = applied;
         if self.blocked.was_skipped(index) {
             self.leave_no_receipt(bucket, command);
             self.bucket_changed(bucket, turn.tally);
@@ -286,16 +320,14 @@ impl Group {
         } else if self.missing().hold_up(bucket, command) {
             return Err(Vec::new());
         }
-        let (view, payload, needs_reply) = (command.view(), command.payload(), requester.is_some());
-        let applied = LogCommand { view, payload, location, index, clock, needs_reply };
         let mut values = Values::of_replica(turn.cache, &self.raft, fetched);
         let mut kinds = ErrorKinds::default();
         if view.op == Op::Finish {
-            self.locks.note_finish(&self.store.buckets()[bucket], &view, index);
+            self.locks.note_finish(&self.store.buckets()[bucket], view, index);
         }
-        turn.polls.note_write(&self.store.buckets()[bucket], &view);
+        turn.polls.note_write(&self.store.buckets()[bucket], view);
         mem::swap(&mut values.events, turn.events);
-        let result = execute::apply(&mut self.store, bucket, &mut values, applied, &mut kinds);
+        let result = execute::apply(&mut self.store, bucket, &mut values, &applied, &mut kinds);
         mem::swap(&mut values.events, turn.events);
         #[cfg(any(test, feature = "testing"))]
         if values.has_met_limit {
@@ -415,8 +447,8 @@ impl Group {
             if let Some(first) = line.front_mut().filter(|_| gives_up) {
                 first.abandon(turn);
             }
-            while let Some(mut first) = line.pop_front() {
-                if let Err(wanted) = self.execute(bucket, &mut first, &fetched, turn) {
+            while let Some(first) = line.pop_front() {
+                if let Err(wanted) = self.execute(bucket, &first, &fetched, turn) {
                     if !gives_up || !self.may_skip(&first) {
                         self.block(bucket, wanted, fetched, first, line, turn);
                         break;

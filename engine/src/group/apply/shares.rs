@@ -44,34 +44,37 @@ pub(crate) fn shares(store: &Store, entry: &Command, is_blocked: impl Fn(usize) 
 fn split(store: &Store, entry: &Command) -> Shares {
     let view = entry.view();
     let mut parts = SmallVec::<[_; 16]>::with_capacity(view.arg_count());
+    // Each has a bucket above the position of a part: numbers are the fastest to sort.
+    let mut order = SmallVec::<[u64; 16]>::with_capacity(view.arg_count());
     for part in view.parts().filter(|part| part.op != Op::Receipt) {
         if let Some(bucket) = store.index_of_slot(part.slot) {
             if view.op != Op::Apply {
                 store.buckets()[bucket].prefetch_for_transaction();
             }
-            parts.push((bucket, part.slot, part.bytes()));
+            order.push((bucket as u64) << u32::BITS | parts.len() as u64);
+            parts.push((part.slot, part.bytes()));
         }
     }
+    let (bucket_of, part_of) = (|it: &u64| (it >> u32::BITS) as usize, |it| it as u32 as usize);
     // A bucket keeps the bytes of any other share, and they count for its digest.
     if view.op == Op::Apply
         && view.flags & RECEIPTS == 0
         && !view.has_forward_tag()
         && parts.len() + 1 == view.arg_count()
-        && parts.iter().all(|part| part.0 == parts[0].0)
+        && order.iter().all(|it| bucket_of(it) == bucket_of(&order[0]))
     {
-        return smallvec![(parts[0].0, entry.clone())];
+        return smallvec![(bucket_of(&order[0]), entry.clone())];
     }
-    parts.sort_by_key(|&(bucket, ..)| bucket);
-    let mut shares = Shares::new();
+    order.sort_unstable();
+    let mut shares = Shares::with_capacity(parts.len().min(store.buckets().len()));
     let head_count = if view.op == Op::Stage { 2 } else { 1 };
     let mut args = SmallVec::<[_; 16]>::new();
     view.args().take(head_count).for_each(|arg| args.push(arg));
-    for share in parts.chunk_by(|a, b| a.0 == b.0) {
-        let (bucket, slot, _) = share[0];
+    for share in order.chunk_by(|a, b| bucket_of(a) == bucket_of(b)) {
         args.truncate(head_count);
-        share.iter().for_each(|&(.., bytes)| args.push(bytes));
-        let header = Header::new(view.op, slot, view.at).with_flags(view.flags);
-        shares.push((bucket, header.encode(&args)));
+        share.iter().for_each(|&it| args.push(parts[part_of(it)].1));
+        let header = Header::new(view.op, parts[part_of(share[0])].0, view.at);
+        shares.push((bucket_of(&share[0]), header.with_flags(view.flags).encode(&args)));
     }
     shares
 }

@@ -42,6 +42,7 @@ pub(crate) struct LogRetention {
 
 impl LogRetention {
     /// Counts a committed entry.
+    #[inline(always)]
     pub(crate) fn committed(&mut self, entry: &Entry) {
         self.total += entry.size_bytes() as u64;
         if entry.index.get().is_multiple_of(MARKED_ENTRIES)

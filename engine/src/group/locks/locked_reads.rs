@@ -29,10 +29,11 @@ impl Group {
         {
             return false;
         }
-        if task.locks_up_to == LogIndex::ZERO {
-            task.locks_up_to = self.applied();
+        let waits = task.waits.get_or_insert_default();
+        if waits.locks_up_to == LogIndex::ZERO {
+            waits.locks_up_to = self.applied();
         }
-        let (view, mut up_to) = (task.command.view(), task.locks_up_to);
+        let (view, mut up_to) = (task.command.view(), waits.locks_up_to);
         if view.op.is_keyspace_wide() {
             let has_lock = |bucket: &Bucket| {
                 bucket

@@ -64,21 +64,19 @@ impl Proposals {
         &self.term_ends
     }
 
-    /// Keeps the task of a write that was appended at `position`.
+    /// Records a write that was appended in `term`.
     #[inline(always)]
-    pub(super) fn push(
-        &mut self,
-        position: LogPosition,
-        task: Task,
-        early: bool,
-        deadline: u64,
-        tally: &mut Tally,
-    ) {
+    pub(super) fn appended(&mut self, task: &Task, term: Term, tally: &mut Tally) {
         if task.command.op() == Op::Resolve {
-            self.fence(&task.command, position.term);
+            self.fence(&task.command, term);
         }
         tally.inflight_bytes += task.size_bytes();
         tally.unbatched_bytes += task.command.payload().len();
+    }
+
+    /// Keeps its task. Nothing here may borrow that, or each call would copy it.
+    #[inline(always)]
+    pub(super) fn push(&mut self, position: LogPosition, task: Task, early: bool, deadline: u64) {
         self.pending.push_back(Pending { position, task, early, deadline });
     }
 

@@ -37,7 +37,7 @@ impl Group {
             && turn.tally.work < work_end
             && let Some(mut task) = self.reads.pop_ready()
         {
-            let awaited_time = mem::take(&mut task.awaited_time);
+            let awaited_time = task.waits.as_mut().map_or(0, |it| mem::take(&mut it.awaited_time));
             if turn.out.room.is_recalled(&task.origin) {
                 turn.out.answer(&task, TaskOutcome::NeedsRoom(0));
                 continue;
@@ -165,7 +165,8 @@ impl Group {
                 Err(ReadBlocked::ValueMissing) => turn.leave_to_leader(task),
                 Err(ReadBlocked::ClockBehind) => match self.propose_clock(now) {
                     Some(index) => {
-                        task.awaited_time = if awaited_time == 0 { now.log } else { awaited_time };
+                        task.waits.get_or_insert_default().awaited_time =
+                            if awaited_time == 0 { now.log } else { awaited_time };
                         self.reads.wait_for_clock(task, index);
                     }
                     None => turn.leave_to_leader(task),

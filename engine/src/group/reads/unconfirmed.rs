@@ -14,7 +14,7 @@ use crate::execute::values::Values;
 use crate::group::Group;
 use crate::group::time::clocks::Clocks;
 use crate::request::Task;
-use crate::store::{LogClock, ValueRef};
+use crate::store::{LogClock, ValueRef, prefetch_keys};
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
 
@@ -104,6 +104,14 @@ impl Unconfirmed<'_> {
         self.group.raft.last_index().since(self.group.applied()) > UNAPPLIED_MAX
             || self.group.unapplied_may_change(key)
             || self.group.newest_lock(key).is_some()
+    }
+
+    /// Prefetches keys that are about to be read.
+    pub(crate) fn prefetch(&self, keys: &[(SlotId, &[u8])]) {
+        let store = &self.group.store;
+        prefetch_keys(
+            keys.iter().filter_map(|&(slot, key)| Some((store.bucket(slot)?, slot, key))),
+        );
     }
 
     /// `None` if the key needs a fetch.

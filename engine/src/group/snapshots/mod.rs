@@ -14,6 +14,7 @@ use crate::group::Group;
 use crate::group::snapshots::receiver::Received;
 use crate::group::snapshots::sender::{SnapshotSender, Source};
 use crate::group::turn::{Tally, Turn};
+use crate::planted::{Bug, planted};
 use crate::store::{Bucket, DropQueue};
 
 impl Group {
@@ -105,6 +106,11 @@ impl Group {
             self.unblock(bucket_index, None);
         }
     }
+}
+
+/// A planted bug, which shows only without the checks of both the core and the receiver.
+pub(crate) fn takes_one_shard_for_all() -> bool {
+    planted(Bug::WholeReplicaTakesShard)
 }
 
 #[cfg(test)]

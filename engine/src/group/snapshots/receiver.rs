@@ -9,8 +9,8 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId, Raft, SnapshotPiece};
 
 use crate::BucketId;
 use crate::group::snapshots::held_buckets::Held;
+use crate::group::snapshots::takes_one_shard_for_all;
 use crate::group::turn::{Tally, Turn};
-use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{Items, Piece, PieceValue, SnapshotBuilder, without_long_values};
 use crate::snapshot::state_queue::{Install, Mark};
 use crate::store::{Bucket, DropQueue, LogClock, SMALL_VALUE_BYTES, Store};
@@ -122,7 +122,7 @@ impl SnapshotReceiver {
         turn.state.mark(Mark::Pieces { group, from, base, next_piece, round });
         let is_whole = incoming.buckets_done == store.buckets().len()
             || store.buckets().iter().all(|bucket| bucket.base.index >= base.index);
-        if piece.done && (is_whole || planted(Bug::WholeReplicaTakesShard)) {
+        if piece.done && (is_whole || takes_one_shard_for_all()) {
             let (clock, membership) = (incoming.clock, piece.membership);
             let install = Install { group, from, base, membership, round, clock };
             turn.state.mark(Mark::Received(install));

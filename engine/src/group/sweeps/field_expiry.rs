@@ -13,7 +13,7 @@ use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::HIDES;
 use crate::command::step::StepLimits;
 use crate::command::sweep::sweep_of;
-use crate::execute::expiry_times::{ANY_TIME_MS, added_field_times, first_time};
+use crate::execute::expiry_times::{ANY_TIME_MS, added_field_times, first_time, may_set_any};
 use crate::execute::fetch::contested;
 use crate::group::Group;
 use crate::group::sweeps::{Rest, Sweep};
@@ -129,7 +129,7 @@ impl Group {
     pub(crate) fn note_expiries(&mut self, write: &CommandView<'_>, clocks: &Clocks) {
         let last = LogPosition { term: self.raft.term(), index: self.raft.last_index() };
         let now_ms = self.now(clocks).wall();
-        for step in write.steps() {
+        for step in write.steps().filter(|it| may_set_any(it) || it.op == Op::Splice) {
             let moved = step.renames().then(|| self.first_field_time(step.key())).flatten();
             let Some(first_ms) = first_time(&step, now_ms).into_iter().chain(moved).min() else {
                 continue;
@@ -170,8 +170,9 @@ impl Group {
         turn: &mut Turn<'_, '_>,
     ) -> Option<Task> {
         let view = task.command.view();
-        let is_first = task.fields_due_at == 0 || planted(Bug::ReadTakesNewTime);
-        let due_at = if is_first { now.wall() } else { task.fields_due_at.min(now.wall()) };
+        let awaited = task.waits.as_ref().map_or(0, |it| it.fields_due_at);
+        let is_first = awaited == 0 || planted(Bug::ReadTakesNewTime);
+        let due_at = if is_first { now.wall() } else { awaited.min(now.wall()) };
         let names_version = matches!(view.op, Op::Probe | Op::Rows);
         let (mut due, mut is_in_doubt) = (Vec::new(), false);
         for key in
@@ -197,7 +198,7 @@ impl Group {
             turn.out.reply(task.origin, if names_version { Reply::Null } else { contested(&view) });
         } else {
             if self.knows_locks() {
-                task.fields_due_at = due_at;
+                task.waits.get_or_insert_default().fields_due_at = due_at;
                 let cause = if view.op == Op::Fetch { Cause::Fetch } else { Cause::Other };
                 due.iter().for_each(|key| _ = self.sweep_key(key, now.wall(), cause));
             }

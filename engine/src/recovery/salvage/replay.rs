@@ -278,7 +278,7 @@ impl Replay {
         loop {
             let values = &mut Values::new(&mut self.cache, None, &fetched);
             let kinds = &mut ErrorKinds::default();
-            let Err(wanted) = execute::apply(&mut self.store, bucket, values, applied, kinds)
+            let Err(wanted) = execute::apply(&mut self.store, bucket, values, &applied, kinds)
             else {
                 return;
             };

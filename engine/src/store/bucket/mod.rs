@@ -29,6 +29,7 @@ use crate::store::finished::FinishedEdits;
 use crate::store::item::Item;
 use crate::store::key_changes::{KeyChange, KeyChanges};
 use crate::store::live_bytes::LiveBytes;
+use crate::store::pair::ValueRef;
 use crate::store::prefetch_line;
 use crate::store::sessions::Sessions;
 use crate::store::table::{Place, SlotTable, Walk};
@@ -186,7 +187,7 @@ impl Bucket {
     }
 
     pub(crate) fn insert_in(&mut self, slot: SlotId, item: Item) -> Option<Item> {
-        let (key, to) = (item.key(), item.expires_at);
+        let (key, value, to) = (item.key(), item.value(), item.expires_at);
         let place = self.place(slot, key).expect("a key is put into the bucket of its slot");
         let keys = self.databases.get_or_create(place.0);
         let of_key = KeyDigest::of(key);
@@ -196,16 +197,16 @@ impl Bucket {
         }
         self.totals.add(&item);
         self.digest = self.digest.wrapping_add(digest);
-        if let Some(located) = item.value().located() {
+        if let Some(located) = value.located() {
             self.live.add(key.len(), &located);
         }
         let expiring = (to != 0).then(|| SmallVec::<[u8; 64]>::from_slice(key));
         let first_time = item.first_field_time();
         let timed_hash = (first_time != 0).then(|| Box::from(key));
-        let is_dirty = item.value().is_dirty();
+        let is_dirty = value.is_dirty();
         if is_dirty {
             self.dirty.insert(key.into());
-        } else if item.value().collection().is_some() && is_holds_key(key) {
+        } else if value.collection().is_some() && is_holds_key(key) {
             self.hold_hashes.insert(key.into());
         }
         self.absences.end(key, &self.hasher);
@@ -217,11 +218,11 @@ impl Bucket {
         }
         match old.as_ref().zip(digest) {
             Some((old, digest)) => {
-                self.save(place, old);
-                self.forget(old, digest);
-                if old.value().is_dirty() && !is_dirty {
+                if !is_dirty && old.value().is_dirty() {
                     self.dirty.remove(old.key());
                 }
+                self.save(place, old);
+                self.forget(old, digest);
             }
             None => {
                 if let Some(key) = expiring {
@@ -261,25 +262,15 @@ impl Bucket {
         item
     }
 
-    /// Keeps an item that is changed or gone for the views that have not come to it.
-    fn save(&mut self, place: Place, old: &Item) {
-        for view in &mut self.views {
-            if view.lacks(old, place) {
-                self.totals.memory += view.save(old.clone());
-            }
-        }
-    }
-
     /// Takes an item out of the numbers.
     #[inline(always)]
     fn forget(&mut self, item: &Item, digest: u64) {
         self.totals.subtract(item);
         self.digest = self.digest.wrapping_sub(digest);
-        if let Some(located) = item.value().located() {
-            self.live.subtract(item.key().len(), &located);
-        }
-        if let Some(collection) = item.value().collection() {
-            self.garbage.removed(collection);
+        match item.value() {
+            ValueRef::Log(located) => self.live.subtract(item.key().len(), located),
+            ValueRef::Collection(collection) => self.garbage.removed(collection),
+            ValueRef::Memory(_) | ValueRef::Missing(_) => {}
         }
     }
 

@@ -1,10 +1,11 @@
-//! Begins, reads and ends the [views](crate::store::views) of a bucket.
+//! Begins, keeps, reads and ends the [views](crate::store::views) of a bucket.
 
 use coracle_raft::LogIndex;
 
 use crate::store::bucket::Bucket;
 use crate::store::deferred_drop::DropQueue;
 use crate::store::item::Item;
+use crate::store::table::Place;
 use crate::store::views::{Part, View, ViewId};
 
 impl Bucket {
@@ -14,6 +15,23 @@ impl Bucket {
         let (view, id) = View::new(at);
         self.views.push(view);
         id
+    }
+
+    /// Keeps an item that is changed or gone for the views that have not come to it.
+    #[inline(always)]
+    pub(super) fn save(&mut self, place: Place, old: &Item) {
+        if !self.views.is_empty() {
+            self.save_for_views(place, old);
+        }
+    }
+
+    #[inline(never)]
+    fn save_for_views(&mut self, place: Place, old: &Item) {
+        for view in &mut self.views {
+            if view.lacks(old, place) {
+                self.totals.memory += view.save(old.clone());
+            }
+        }
     }
 
     /// Gives the next part of a view to `take`: what is left of about `keys_max` items, and of some

@@ -17,21 +17,20 @@ pub(crate) fn ask(connection: &mut Connection, command: Command, context: &mut C
     context.core.handle(Input::Request(Request { client, token, via, read_mode, at, command }));
 }
 
-/// The reply for the client, given the engine's reply to any command.
+/// Makes the engine's reply to any command that for the client.
 #[inline]
 pub(crate) fn answered(
     connection: &mut Connection,
     token: Token,
-    reply: Reply,
+    reply: &mut Reply,
     context: &Context<'_>,
-) -> Reply {
-    match (connection.state.asks_client_id.take_if(|asked| *asked == token), reply) {
-        (Some(_), Reply::Integer(id)) => {
-            let users = context.shared.users.current();
-            let own = users.client_id(connection.state.user.id(), id.cast_unsigned());
-            Reply::Integer(own.map_or(id, u64::cast_signed))
-        }
-        (_, reply) => reply,
+) {
+    if connection.state.asks_client_id.take_if(|asked| *asked == token).is_some()
+        && let Reply::Integer(id) = reply
+    {
+        let users = context.shared.users.current();
+        let own = users.client_id(connection.state.user.id(), id.cast_unsigned());
+        *id = own.map_or(*id, u64::cast_signed);
     }
 }
 

@@ -4,8 +4,8 @@ use coracle_control::Grouping;
 use coracle_raft::{Body, GroupId, LogIndex, LogPosition, Message, Recovered, Role};
 
 use crate::core::context::Context;
+use crate::group::snapshots::takes_one_shard_for_all;
 use crate::group::{Group, GroupState};
-use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 
 /// Election timeouts after which a whole replica that applies nothing counts as stuck.
@@ -47,7 +47,7 @@ impl Split {
         let Some(group) = is_snapshot.then(|| ctx.groups.get(id)).flatten() else { return true };
         if group.is_whole()
             && (grouping == Grouping::Split || self.has_happened || self.is_repeated)
-            && !planted(Bug::WholeReplicaTakesShard)
+            && !takes_one_shard_for_all()
         {
             // It has only one shard, so this replica has to reach the split by its log.
             self.stuck_since.get_or_insert((group.applied(), ctx.ticks));

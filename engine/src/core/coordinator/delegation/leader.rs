@@ -259,7 +259,7 @@ impl Attempt {
     }
 
     fn delegations(&self) -> SortedSet<u64> {
-        self.batch.iter().filter_map(Queued::delegation).collect()
+        self.batch.iter().filter_map(|it| it.delegation()).collect()
     }
 }
 

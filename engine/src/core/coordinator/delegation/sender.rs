@@ -96,16 +96,16 @@ impl Attempt {
             return None;
         }
         let mut bytes = 0;
-        let fits = |it: &&Queued| {
+        let mut fits = |it: &Queued| {
             bytes += it.task.command.payload().len();
             bytes <= BYTES_MAX
         };
-        let batch = &self.batch[..self.batch.iter().take_while(fits).count()];
+        let batch = &self.batch[..self.batch.iter().take_while(|it| fits(it)).count()];
         let count = led.map_or(0, |group| {
-            let goes = |it: &&Queued| {
+            let goes = |it: &Queued| {
                 it.is_only_in(group) && it.delegation().is_none() && may_delegate(it, false, work)
             };
-            batch.iter().take_while(goes).count()
+            batch.iter().take_while(|it| goes(it)).count()
         });
         // To cut the batch would cost its other commands a whole turn.
         if let Some(group) = lowest
@@ -115,7 +115,7 @@ impl Attempt {
             return Some(Target { group, count: batch.len(), is_for_sibling: true });
         }
         // Blind writes are one forwarded entry as they are, but that would wait for the others.
-        let is_useful = count > 0 && (has_others || !batch[..count].iter().all(Queued::is_blind));
+        let is_useful = count > 0 && (has_others || !batch[..count].iter().all(|it| it.is_blind()));
         is_useful.then_some(Target { group: led?, count, is_for_sibling: false })
     }
 

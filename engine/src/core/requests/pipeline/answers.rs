@@ -108,11 +108,15 @@ impl Core {
     }
 
     /// Puts the commands that were refused for now back into their pipelines.
-    #[inline]
+    #[inline(always)]
     pub(super) fn take_back_returned(&mut self) {
-        if self.ctx.out.returned.is_empty() {
-            return;
+        if !self.ctx.out.returned.is_empty() {
+            self.take_back_all();
         }
+    }
+
+    #[inline(never)]
+    fn take_back_all(&mut self) {
         for (id, task, outcome) in std::mem::take(&mut self.ctx.out.returned) {
             let deadline = task.deadline;
             self.retry_or_answer(id, request_of(&id, task), outcome, deadline);

@@ -175,7 +175,7 @@ impl Core {
     }
 
     /// Returns whether the command was appended at once.
-    #[inline]
+    #[inline(always)]
     fn move_to_lane(&mut self, client: ClientId, bucket: BucketId) -> bool {
         let pipeline = self.pipelines.of(client);
         // In bucket order it has waited for a claim, whose command may have made its reply longer.

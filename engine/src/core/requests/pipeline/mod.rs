@@ -104,7 +104,7 @@ impl Pipeline {
         self.without_lane > 0 || !self.lanes.is_empty()
     }
 
-    #[inline]
+    #[inline(always)]
     fn take_first(&mut self) -> Request {
         let request = self.waiting.pop_front().expect("the scheduler has looked at it");
         self.waiting_bytes -= request.command.payload().len();
@@ -115,7 +115,7 @@ impl Pipeline {
     }
 
     /// Gives a command the next number.
-    #[inline]
+    #[inline(always)]
     fn next_id(&mut self, request: &Request, bucket: Option<BucketId>) -> ClientCommand {
         self.last_number += 1;
         ClientCommand {

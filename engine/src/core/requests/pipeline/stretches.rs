@@ -30,7 +30,7 @@ struct Stretch {
 }
 
 impl Stretch {
-    #[inline]
+    #[inline(always)]
     fn of(command: &Command, lane: Option<BucketId>, ctx: &Context) -> Self {
         let overlaps = lane.is_some() && may_overlap(ctx, command);
         let group_lane = lane.filter(|_| !overlaps).and_then(|_| group_lane(command, ctx));
@@ -84,13 +84,21 @@ pub(super) fn cheapest_way(pipeline: &Pipeline, lane: Option<BucketId>, ctx: &Co
         return first.way(lane);
     }
     let stretch_of = |command| Stretch::of(command, lane_of(pipeline, command, ctx), ctx);
-    let mut later = joinable(pipeline, ctx).skip(1).map(stretch_of).peekable();
-    while let Some(longer) = later.peek().and_then(|&next| first.extended(next)) {
-        if longer.length >= LONG_STRETCH {
-            return longer.way(lane);
+    // Writes need no batch or read run to follow each other.
+    let count = if first.reads {
+        joinable(pipeline, ctx).take(LONG_STRETCH).count()
+    } else {
+        waiting.len()
+    };
+    while first.length < count
+        && let Some(longer) = first.extended(stretch_of(&waiting[first.length].command))
+    {
+        first = longer;
+        if first.length == LONG_STRETCH.min(waiting.len()) {
+            return first.way(lane);
         }
-        (first, _) = (longer, later.next());
     }
+    let later = joinable(pipeline, ctx).skip(first.length).map(stretch_of);
     let (mut last, mut steps) = (first, first.steps());
     let steps_max = if ctx.is_on_one_group(command) { 1 } else { SERIAL_STEPS_MAX };
     for next in later.take_while(|_| caution.serial == 0) {
@@ -135,7 +143,7 @@ pub(super) fn is_plain_read(command: &Command) -> bool {
 /// The lane of its group, for a command of a bucket's lane that may take that instead. A read may
 /// not: it could be served while an earlier write waits for a value in another bucket. Nor may a
 /// write that would go to another node alone.
-#[inline]
+#[inline(always)]
 pub(super) fn group_lane(command: &Command, ctx: &Context) -> Option<BucketId> {
     let group = ctx.config.map.group_of_slot(command.slot());
     let is_plain =

@@ -106,6 +106,7 @@ impl Lane {
     }
 
     /// Records that a command is in flight.
+    #[inline(always)]
     fn begin(&mut self, command: &Command, led: Option<Term>) {
         if self.count == 0 {
             (self.led, self.growth, self.reply_bytes) = (led, Growth::default(), 0);

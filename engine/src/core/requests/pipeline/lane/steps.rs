@@ -157,8 +157,10 @@ impl Core {
     }
 
     /// Sends a command of a lane on its way. Returns whether it was appended at once.
+    #[inline(always)]
     fn begin_in_lane(&mut self, id: ClientCommand, request: Request, is_pipelined: bool) -> bool {
-        let mut task = Task { is_pipelined, ..self.task_of(id, request) };
+        let mut task = self.task_of(id, request);
+        task.is_pipelined = is_pipelined;
         let lane = || self.pipelines.get(id.client).lanes.get(&id.bucket?);
         if is_pipelined && id.access == Access::Read && lane().is_some_and(Lane::is_writing) {
             // The batch of the write before it is not known yet.
@@ -207,6 +209,7 @@ impl Core {
     }
 
     /// The term in which this core would take the command as leader.
+    #[inline(always)]
     fn led_term(&self, command: &Command) -> Option<Term> {
         let group = self.ctx.config.map.group_of_slot(command.slot());
         let here = self.ctx.groups.get(group)?;
