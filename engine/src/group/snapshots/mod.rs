@@ -1,7 +1,7 @@
 //! Connects a group's [`sender`] and [`receiver`] of snapshots to its Raft state and its store.
 
 pub(crate) mod held_buckets;
-pub(super) mod receiver;
+pub(crate) mod receiver;
 pub(super) mod sender;
 
 use std::mem;
@@ -14,7 +14,6 @@ use crate::group::Group;
 use crate::group::snapshots::receiver::Received;
 use crate::group::snapshots::sender::{SnapshotSender, Source};
 use crate::group::turn::{Tally, Turn};
-use crate::planted::{Bug, planted};
 use crate::store::{Bucket, DropQueue};
 
 impl Group {
@@ -106,11 +105,6 @@ impl Group {
             self.unblock(bucket_index, None);
         }
     }
-}
-
-/// A planted bug, which shows only without the checks of both the core and the receiver.
-pub(crate) fn takes_one_shard_for_all() -> bool {
-    planted(Bug::WholeReplicaTakesShard)
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ use coracle_raft::{GroupId, LogIndex, LogPosition, NodeId, Raft, SnapshotPiece};
 
 use crate::BucketId;
 use crate::group::snapshots::held_buckets::Held;
-use crate::group::snapshots::takes_one_shard_for_all;
 use crate::group::turn::{Tally, Turn};
+use crate::planted::{Bug, planted};
 use crate::snapshot::pieces::{Items, Piece, PieceValue, SnapshotBuilder, without_long_values};
 use crate::snapshot::state_queue::{Install, Mark};
 use crate::store::{Bucket, DropQueue, LogClock, SMALL_VALUE_BYTES, Store};
@@ -276,4 +276,9 @@ impl SnapshotReceiver {
 
 fn is_of(builder: &SnapshotBuilder, bucket: BucketId, index: LogIndex) -> bool {
     builder.begin.bucket == bucket && builder.begin.at.index == index
+}
+
+/// A planted bug, which shows only without the checks of both the core and the receiver.
+pub(crate) fn takes_one_shard_for_all() -> bool {
+    planted(Bug::WholeReplicaTakesShard)
 }

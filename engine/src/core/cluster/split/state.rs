@@ -4,7 +4,7 @@ use coracle_control::Grouping;
 use coracle_raft::{Body, GroupId, LogIndex, LogPosition, Message, Recovered, Role};
 
 use crate::core::context::Context;
-use crate::group::snapshots::takes_one_shard_for_all;
+use crate::group::snapshots::receiver::takes_one_shard_for_all;
 use crate::group::{Group, GroupState};
 use crate::sorted::SortedMap;
 
