@@ -107,7 +107,8 @@ fn six_services_serve_with_and_without_the_seccomp_profile() {
         let status: Value = serde_json::from_str(&status).expect("JSON");
         assert_eq!(status["controller"]["voters"], json!([1, 2, 3]));
         let shards = status["shards"].as_array().expect("shards");
-        assert!(shards.len() >= 64 && shards.iter().all(|it| it["voters"] == json!([4, 5, 6])));
+        let voters: Vec<_> = shards.iter().map(|it| &it["voters"]).collect();
+        assert_eq!(voters, [&json!([4, 5, 6]); 1], "three data nodes have a shard for each core");
         (0..6).for_each(|at| {
             assert_eq!(status["nodes"][(at + 1).to_string()]["io"], launchers[at % 2].1);
         });
