@@ -26,8 +26,9 @@ image:
 nodes: 3
 # The ordinal of the first pod. The ordinal of a pod is the id of its node.
 firstId: 1
-# Cores of each node. A volume keeps the number of its first start.
-cores: 2
+# Cores of each node. A volume keeps the number of its first start. Without a value, a new cluster
+# has one, and a new pod as many as most others.
+cores: null
 # So many of the first pods keep their old template. It is for replacing them by pods with another
 # number of cores (docs/operations/change-cores.md).
 keepPods: 0
@@ -74,7 +75,7 @@ storage:
   # Default: the default StorageClass.
   className: ""
 
-# Request one CPU for each core. `maxmemory` defaults to three quarters of the memory limit.
+# Request at least one CPU for each core. `maxmemory` defaults to three quarters of the memory limit.
 resources:
   requests:
     cpu: 2

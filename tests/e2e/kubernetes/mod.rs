@@ -114,6 +114,7 @@ fn check_refusals(server: &ApiServer) {
         ("zones={a,b,c},settings.zone=a", "settings.zone cannot be set"),
         ("upgrade=later", "upgrade"),
         ("settings.replaces_disk=2f48", "settings.replaces_disk cannot be set"),
+        ("settings.core_count=2", "settings.core_count cannot be set"),
         ("settings.data_dir=/tmp", "settings.data_dir cannot be set"),
         ("tls.secret=a,settings.tls.peers=dial", "settings.tls.peers cannot be set"),
         ("nodes=1,settings.join={a}", "settings.join cannot be set"),

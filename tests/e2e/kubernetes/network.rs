@@ -29,7 +29,8 @@ pub(super) fn check_policies(server: &ApiServer, everything: &Objects) {
     assert!(allows(everything, node, "ingress", other, 15090));
 
     for (values, want) in [
-        ("{networkPolicy: {enabled: true}, cores: 1}", &[6379, 7110, 7301][..]),
+        ("{networkPolicy: {enabled: true}}", &[6379, 7110, 7111, 7301][..]),
+        ("{networkPolicy: {enabled: true}, cores: 1}", &[6379, 7110, 7301]),
         ("{networkPolicy: {enabled: true}, cores: 1, keepPods: 3}", &[6379, 7110, 7111, 7301]),
         ("{networkPolicy: {enabled: true, allowExternal: false}}", &[7301]),
     ] {

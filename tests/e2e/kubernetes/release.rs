@@ -223,7 +223,6 @@ impl<'a> Release<'a> {
         let Ports { plain, core, peer } = places.free_ports();
         let admin = places.free_ports().plain;
         let values = json!({
-            "cores": 1,
             "ports": {"client": plain, "core": core, "peer": peer, "admin": admin},
             "settings": {"shard_count": 4, "bucket_count": 64, "wal.segment_size": 16 << 20},
             "tls": {"secret": "coracle-tls", "trust": {"configMap": "cas", "key": "bundle.pem"}},

@@ -56,9 +56,14 @@ pub(super) fn check_from_release(server: &ApiServer) {
     succeed(&mut server.kubectl("delete statefulset/old-coracle"));
     assert_eq!(upgrade(""), before);
 
-    // The same removal with the defaults of this chart.
+    // The defaults of this chart name no number of cores, so the volumes keep theirs.
     succeed(&mut server.helm(&format!("upgrade old {CHART} --reset-then-reuse-values")));
-    assert_eq!(pods(server), before);
+    let mut want = before;
+    let variables = want[0]["spec"]["containers"][0]["env"].as_array_mut().expect("a list");
+    variables.retain(|it| it["name"] != "CORACLE_CORE_COUNT");
+    assert_eq!(pods(server), want);
+
+    // The same removal with those defaults.
     for flags in [&removal, ""] {
         assert_eq!(upgrade(flags)[0]["spec"]["securityContext"], context_without_ids(), "{flags}");
     }

@@ -30,7 +30,8 @@ spec:
         - port: {{ int $.Values.sentinel.port }}
         {{- end }}
         {{- /* One by one, because some network plugins ignore `endPort`. */}}
-        {{- range until (int $.Values.cores) }}
+        {{- /* Without a number, volumes that the chart of 0.5.0 has made have two cores. */}}
+        {{- range until (int ($.Values.cores | default 2)) }}
         - port: {{ add $ports.core . }}
         {{- end }}
         {{- if $.Values.keepPods }}

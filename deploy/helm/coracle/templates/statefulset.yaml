@@ -31,12 +31,12 @@
   "core_port" $ports.core
   "peer_port" $ports.peer
   "admin_port" $ports.admin
-  "core_count" .Values.cores
   "data_dir" "/data/node"
   "join" (include "coracle.endpoints" .)
   "requirepass_file" "/etc/coracle/password"
   "peer_secret_file" "/etc/coracle/peer-secret"
   "endpoints" (printf "%s:%d" $host (int $ports.client)) }}
+{{- with .Values.cores }}{{ $_ := set $settings "core_count" . }}{{ end }}
 {{- if .Values.tls.secret }}
 {{- $settings = merge $settings (dict
   "tls.cert_file" "/etc/coracle/tls.crt"
@@ -58,6 +58,7 @@
 {{- $_ := set $variables (include "coracle.variable" $key) $value }}
 {{- end }}
 {{- $taken := concat (keys $variables) (list "POD_NAME" "CORACLE_ID" "CORACLE_REPLACES_DISK") }}
+{{- $taken = append $taken "CORACLE_CORE_COUNT" }}
 {{- if $zones }}{{ $taken = append $taken "CORACLE_ZONE" }}{{ end }}
 {{- range $key, $value := include "coracle.settings" . | fromJson }}
 {{- $variable := include "coracle.variable" $key }}
