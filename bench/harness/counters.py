@@ -1,13 +1,14 @@
-"""Servers whose syncs, instructions, allocations and log bytes can be counted."""
+"""Servers whose syncs, instructions, cache misses, allocations and log bytes can be counted."""
 
 import mmap
 import re
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
-from . import launcher
+from . import hot_code, launcher
 from .launcher import Cluster, Server
 from .options import fail
 from .programs import ROOT, need, output
@@ -23,6 +24,8 @@ REDIS_FLAGS = [*launcher.SYNCED, "--auto-aof-rewrite-percentage", "0", "--hz", "
 # Under valgrind the speed of the machine would decide how many commands enter the slow log.
 SETTINGS += [f"slowlog_log_slower_than = {10**9}"]
 REDIS_FLAGS += ["--slowlog-log-slower-than", str(10**9)]
+# Size, ways and line. Otherwise callgrind imitates the caches of the machine.
+CACHES = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=8388608,16,64"]
 
 
 @dataclass
@@ -30,6 +33,8 @@ class Counted:
     cluster: Cluster
     folder: Path
     words: memoryview
+    # The hot functions of each server in each call of `costs`.
+    profiles: list[set[str]] = field(default_factory=list)
 
     def in_syncs(self, sync_ms: int, seconds_of: Callable[[], float]) -> float:
         """Makes syncs so slow that nothing else counts, and expresses a time in them."""
@@ -46,13 +51,14 @@ class Counted:
         self.tell_callgrind("zero")
         count = act()
         self.tell_callgrind("dump")
-        sums = {"log_bytes": sum(map(log_bytes, self.cluster.servers)) - before}
+        sums = Counter(log_bytes=sum(map(log_bytes, self.cluster.servers)) - before)
         dumps = list(self.folder.glob("profile.*.*"))
         if len(dumps) != len(self.cluster.servers):
             fail(f"callgrind has written {len(dumps)} profiles:\n{self.cluster.logs()}")
         for dump in dumps:
-            for name, value in read_profile(dump.read_text(errors="replace")).items():
-                sums[name] = sums.get(name, 0) + value
+            totals, calls = read_profile(dump.read_text(errors="replace"))
+            sums.update(totals, allocations=allocations(calls))
+            self.profiles.append(hot_code.of_calls(calls, count))
             dump.unlink()
         return {name: value / count for name, value in sums.items()}
 
@@ -76,7 +82,7 @@ def counted(nodes: int, has_callgrind: bool) -> Iterator[Counted]:
         prefix = ["env", f"LD_PRELOAD={library}", f"COUNTS_FILE={shared}"]
         if has_callgrind:
             prefix += [need("valgrind"), "--tool=callgrind", "--instr-atstart=no"]
-            prefix += ["--fair-sched=yes", "--compress-strings=no"]
+            prefix += ["--fair-sched=yes", "--compress-strings=no", "--demangle=no", *CACHES]
             prefix += [f"--callgrind-out-file={folder}/profile.%p"]
         if nodes == 0:
             cluster = stack.enter_context(launcher.redis(1, REDIS_FLAGS, prefix))
@@ -98,16 +104,27 @@ def log_bytes(server: Server) -> int:
     return sum(int((it / "io").read_text().split("wchar:")[1].split()[0]) for it in writers)
 
 
-def read_profile(text: str) -> dict[str, int]:
-    """An allocation is a call of an allocator's function from outside of the allocator."""
-    sums, caller, callee = {"instructions": 0, "allocations": 0}, "", ""
-    for name, rest in re.findall(r"^(fn=|cfn=|calls=|totals: )(.*)", text, re.MULTILINE):
+def read_profile(text: str) -> tuple[dict[str, int], Counter[tuple[str, str]]]:
+    """The totals, and the calls by caller and callee."""
+    totals, caller, callee = {}, "", ""
+    calls: Counter[tuple[str, str]] = Counter()
+    # A quote begins the depth of a recursion.
+    for name, rest in re.findall(r"^(fn=|cfn=|calls=|totals: )([^'\n]*)", text, re.MULTILINE):
         if name == "fn=":
             caller = rest
         elif name == "cfn=":
             callee = rest
-        elif name == "totals: ":
-            sums["instructions"] = int(rest)
-        elif ALLOCATOR.match(callee) and not re.match(rf"_?mi_|je_|{ALLOCATOR.pattern}", caller):
-            sums["allocations"] += int(rest.split()[0])
-    return sums
+        elif name == "calls=":
+            calls[caller, callee] += int(rest.split()[0])
+        else:
+            totals["instructions"], _, _, totals["code_misses"], *_ = map(int, rest.split())
+    return totals, calls
+
+
+def allocations(calls: Counter[tuple[str, str]]) -> int:
+    """The calls of an allocator's functions from outside of the allocator."""
+    return sum(
+        count
+        for (caller, callee), count in calls.items()
+        if ALLOCATOR.match(callee) and not re.match(rf"_?mi_|je_|{ALLOCATOR.pattern}", caller)
+    )

@@ -1,8 +1,8 @@
-"""Syncs in sequence, instructions, allocations and log bytes: one node and three, beside Redis.
+"""Syncs, instructions, code misses, allocations and log bytes: one node and three, beside Redis.
 
 These hardly depend on the machine or its load. Syncs are those that one client waits for, and for
 a library those per job. The others are per command, transaction or job, and add up all nodes. They
-come from 50 clients, unless the load is `lone`. It needs valgrind, and takes about ten minutes.
+come from 50 clients, unless the load is `lone`. It needs valgrind, and takes about 12 minutes.
 """
 
 import json
@@ -10,8 +10,9 @@ import os
 import platform
 from collections import defaultdict
 from functools import partial
+from itertools import product
 
-from harness import counted_loads
+from harness import counted_loads, hot_code
 from harness.counted_loads import LOADS
 from harness.counters import counted
 from harness.options import Option, fail, size, skip
@@ -30,17 +31,22 @@ FILE = ROOT / "bench/counts.json"
 COLUMNS = {
     "syncs": (2, 0.2),
     "instructions": (0, 0),
+    "code_misses": (0, 50),
     "allocations": (1, 0.5),
     "log_bytes": (0, 20),
 }
+# The share of the hot functions that the linker must be told of.
+LISTED_MIN = 0.85
 
 # A load, its database, and the number of nodes.
 Row = tuple[str, int, int]
 Counts = dict[Row, dict[str, float]]
 
 
-def measure(rows: list[Row]) -> Counts:
+def measure(rows: list[Row]) -> tuple[Counts, list[set[str]]]:
+    """Also returns the hot functions of each node under each load."""
     counts: Counts = defaultdict(dict)
+    profiles = []
     for nodes in sorted({row[2] for row in rows}):
         for has_callgrind in [False, True]:
             with counted(nodes, has_callgrind) as servers:
@@ -52,7 +58,8 @@ def measure(rows: list[Row]) -> Counts:
                         else:
                             seconds = partial(load.seconds, SYNC_MS.value / 1000)
                             counts[row]["syncs"] = servers.in_syncs(SYNC_MS.value, seconds)
-    return counts
+                profiles += servers.profiles if nodes > 0 else []
+    return counts, profiles
 
 
 def name_of(row: Row) -> str:
@@ -68,6 +75,9 @@ def noise(row: Row, column: str) -> float:
         return 0.15 if column == "syncs" else 0.3
     if column == "syncs":
         return 0.05
+    # They also depend on the addresses that the linker has chosen.
+    if column == "code_misses":
+        return 0.5
     return 0.25 if nodes > 1 else 0.1 if load.startswith(("lone", "wake")) else 0.05
 
 
@@ -80,7 +90,7 @@ def rises(counts: Counts, stored: dict[str, dict[str, float]]) -> dict[tuple[Row
     }
 
 
-def check(counts: Counts) -> None:
+def check(counts: Counts, profiles: list[set[str]]) -> None:
     stored = json.loads(FILE.read_text()).get(platform.machine())
     if stored is None:
         return skip(f"no counts are stored for {platform.machine()}; use `--stored update`")
@@ -88,14 +98,16 @@ def check(counts: Counts) -> None:
         fail(f"no counts are stored for {missing}; use `--stored update`")
     first = rises(counts, stored)
     # A busy machine rarely raises the same count twice.
-    again = rises(measure(list(dict.fromkeys(row for row, _ in first))), stored)
+    again = rises(measure(list(dict.fromkeys(row for row, _ in first)))[0], stored)
     if lines := [line for place, line in again.items() if place in first]:
         advice = "Find the cause. If it is worth its cost, use `--stored update`."
         fail("\n".join(["these counts have risen by more than their noise:", *lines, advice]))
+    if profiles and (share := hot_code.listed_share(profiles)) < LISTED_MIN:
+        fail(f"{hot_code.FILE} has only {share:.0%} of the hot functions; use `--stored update`")
     print("No count has risen by more than its noise.")
 
 
-def update(counts: Counts) -> None:
+def update(counts: Counts, profiles: list[set[str]]) -> None:
     machines = json.loads(FILE.read_text())
     machines.setdefault(platform.machine(), {}).update(
         (name_of(row), {name: round(new[name], it[0] or None) for name, it in COLUMNS.items()})
@@ -103,6 +115,10 @@ def update(counts: Counts) -> None:
         if row[2] > 0
     )
     FILE.write_text(json.dumps(machines, indent=1, sort_keys=True) + "\n")
+    if {(load, nodes) for load, _, nodes in counts} >= set(product(LOADS, [1, 3])):
+        hot_code.write(profiles)
+    else:
+        print(f"{hot_code.FILE} stays as it is: it needs all loads, on one node and three.")
 
 
 def main(parts: list[str]) -> None:
@@ -119,10 +135,10 @@ def main(parts: list[str]) -> None:
         for nodes in map(int, clusters)
         for database in (size(LOADS[load][1], [0]) if nodes > 0 else [0])
     ]
-    counts = measure(rows)
+    counts, profiles = measure(rows)
     print(f"{'':38}" + "".join(f"{it.replace('_', ' '):>14}" for it in COLUMNS))
     for row in rows:
         cells = (f"{counts[row][name]:14,.{it[0]}f}" for name, it in COLUMNS.items())
         print(f"{name_of(row):38}" + "".join(cells))
     if STORED.value:
-        {"check": check, "update": update}[STORED.value](counts)
+        {"check": check, "update": update}[STORED.value](counts, profiles)

@@ -4,6 +4,7 @@ mod connection;
 mod engine;
 mod errors;
 mod generated;
+mod hot_code;
 mod imports;
 mod versions;
 

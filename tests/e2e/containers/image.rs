@@ -186,7 +186,8 @@ fn the_build_has_the_supported_compiler_and_nothing_but_the_crates() {
     let (script, notices) =
         between(&file, "\nRUN deploy/", " &&").split_once(' ').expect("a folder");
     assert!(file.contains(&format!("COPY --from=build {notices}/ /usr/share/doc/coracle/")));
-    for needed in [&format!("deploy/{script}"), "deploy/notices/about.toml", "LICENSE"] {
+    for needed in [&format!("deploy/{script}"), "deploy/notices/about.toml", "LICENSE", "build.rs"]
+    {
         assert!(context.path().join(needed).is_file(), "{needed}");
     }
     let mut cargo = Command::new(env!("CARGO"));
