@@ -7,7 +7,7 @@ from .options import fail
 from .programs import ROOT, coracle, need, output
 
 FILE = ROOT / "src/hot_code.ld"
-# Calls per operation from which a function is hot. Periodic work stays below that.
+# A function is hot if it gets or makes so many calls per operation.
 CALLS_MIN = 0.2
 HEAD = """\
 /* The hot functions of a node, for build.rs. Those that most loads use come first.
