@@ -233,6 +233,43 @@ coracle_raft::planted_bugs! {
     DecisionForgottenEarly "decision-forgotten-early"
         "A decision is dropped although a participant may lack it (Mohan et al. 1986, presumed \
          abort).";
+    WitnessTakesLatePrepare "witness-takes-late-prepare"
+        "A witness takes a final prepare after it has said that it has none \
+         (docs/internals/one-round.md).";
+    LateVoteSaysYes "late-vote-says-yes"
+        "A final prepare counts because it is in the log, although its witness has not taken it \
+         (docs/internals/one-round.md).";
+    WitnessForgetsCommit "witness-forgets-commit"
+        "A witness keeps no record of a commit, so it seems never to have been prepared \
+         (docs/internals/one-round.md).";
+    InquiryAbortsFinal "inquiry-aborts-final"
+        "An inquiry aborts a final prepare, whose client may have its reply \
+         (docs/internals/one-round.md).";
+    MissingVoteAborts "missing-vote-aborts"
+        "A coordinator that lacks a vote aborts without the deciding bucket \
+         (docs/internals/one-round.md).";
+    FirstWitnessCommits "first-witness-commits"
+        "Recovery commits as soon as one witness has its prepare (docs/internals/one-round.md).";
+    BackupSkipsUndecided "backup-skips-undecided"
+        "A backup leaves out a transaction that all shards have prepared and none has finished \
+         (docs/internals/backups.md).";
+    BackupTrustsPrepares "backup-trusts-prepares"
+        "A backup has a transaction that all shards have prepared, and that is then withdrawn \
+         (docs/internals/backups.md).";
+    SalvageSkipsUndecided "salvage-skips-undecided"
+        "A salvage aborts a transaction that all shards have prepared (docs/internals/salvage.md).";
+    PrepareOutlivesLog "prepare-outlives-log"
+        "The index points into a prepare whose segment the log has given up since \
+         (docs/internals/one-round.md).";
+    LookalikeCounts "lookalike-counts"
+        "A pass counts although it has taken a missing key for one with a similar name \
+         (docs/internals/scripts.md).";
+    OlderPrepareWaits "older-prepare-waits"
+        "Prepares wait for locks whatever their age, and so for each other \
+         (docs/internals/one-round.md).";
+    TentativeFetchTrusted "tentative-fetch-trusted"
+        "A batch that changes nothing is answered from a sibling's unsynced keys \
+         (docs/internals/eager-commits.md).";
     ExpiryFailsLockHolder "expiry-fails-lock-holder"
         "A key that expires fails the transaction that has locked and then read it \
          (docs/internals/transactions.md).";
@@ -355,9 +392,9 @@ coracle_raft::planted_bugs! {
     FallbackPassesCut "fallback-passes-cut"
         "Commands leave a failed batch, and the rest of their run stays in the queue \
          (docs/internals/pipelines.md).";
-    TurnstileSkipped "turnstile-skipped"
-        "The shared batches of several cores do not take turns, and keep aborting each other \
-         (docs/internals/pipelines.md).";
+    YoungerPrepareRefused "younger-prepare-refused"
+        "Batches of several cores do not queue by age, and keep aborting each other \
+         (docs/internals/one-round.md).";
     OverlapLoggedByGroup "overlap-logged-by-group"
         "Overlapped writes are logged group by group, although the log splits them over several \
          disk writes (docs/internals/pipelines.md).";

@@ -25,7 +25,8 @@ impl Incarnation {
 }
 
 /// The location of a record in a core's log: segment number and file offset. Records never move and
-/// start at multiples of 8, so a single number identifies each.
+/// start at multiples of 8, so a single number identifies each. It may also name a
+/// [part](Self::part) of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogLocation(u64);
 
@@ -33,10 +34,13 @@ impl LogLocation {
     /// The null location. No record has it, because a segment begins with its header.
     pub const NOWHERE: Self = Self(0);
 
+    /// Marks a part. No segment is long enough to need this bit.
+    const PART: u64 = 1 << 31;
+
     /// A record at byte `offset` of segment `segment`. Panics if the offset is no multiple of 8
-    /// below 2^32 or the segment's number does not fit into 32 bits.
+    /// below 2^31 or the segment's number does not fit into 32 bits.
     pub const fn new(segment: u64, offset: u64) -> Self {
-        assert!(offset.is_multiple_of(8) && offset < 1 << 32 && segment < 1 << 32);
+        assert!(offset.is_multiple_of(8) && offset < Self::PART && segment < 1 << 32);
         Self(segment << 32 | offset)
     }
 
@@ -45,9 +49,29 @@ impl LogLocation {
         self.0 >> 32
     }
 
-    /// The offset in the segment's file, in bytes.
+    /// The offset in the segment's file, in bytes. The payload begins one record header later, and
+    /// so does a part.
     pub const fn offset(self) -> u64 {
-        self.0 & 0xFFFF_FFFF
+        self.0 & (Self::PART - 1)
+    }
+
+    /// The bytes from `start` on of this record's payload, or of this part. The four bytes before
+    /// them must have their length, little-endian. They can be read without the rest of the record,
+    /// so the reader must know their checksum.
+    pub const fn part(self, start: usize) -> Self {
+        assert!(self.offset() + (start as u64) < Self::PART, "a record ends within its segment");
+        Self((self.0 | Self::PART) + start as u64)
+    }
+
+    /// Whether it was made by [`Self::part`].
+    pub const fn is_part(self) -> bool {
+        self.0 & Self::PART != 0
+    }
+
+    /// Whether it is that record, or a part of its payload.
+    pub const fn is_in(self, record: Self, payload_len: usize) -> bool {
+        let start = (self.0 ^ Self::PART).wrapping_sub(record.0);
+        self.0 == record.0 || (self.is_part() && start < payload_len as u64)
     }
 
     /// The location as one number, for storage. Ordered by segment, then offset.
@@ -57,7 +81,7 @@ impl LogLocation {
 
     /// The inverse of [`LogLocation::get`]; `None` if `raw` is not a valid location.
     pub const fn from_raw(raw: u64) -> Option<Self> {
-        if raw.is_multiple_of(8) { Some(Self(raw)) } else { None }
+        if raw.is_multiple_of(8) || Self(raw).is_part() { Some(Self(raw)) } else { None }
     }
 }
 

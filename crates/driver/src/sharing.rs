@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Entries that nobody waits for are deferred for this part of a write's time, and at most so long.
 const DEFERRAL: (u32, Duration) = (2, Duration::from_millis(20));
 /// The same for a write that waits for the entries of other leaders, or for clients to come back.
-const GATHERING: (u32, Duration) = (4, Duration::from_millis(5));
+const GATHERING: (u32, Duration) = (4, Duration::from_millis(2));
 
 #[derive(Debug, Default)]
 pub(crate) struct Sharing {

@@ -135,6 +135,8 @@ counters! {
     backups_with_pieces,
     /// Cuts whose marks or seals failed.
     cuts_lost,
+    /// Cuts with a transaction that all its shards had prepared, and none had finished.
+    cuts_with_questions,
     /// Times that views were not read to their end.
     views_lost,
     /// Times a script was run on a thread.

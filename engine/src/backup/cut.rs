@@ -1,16 +1,17 @@
 //! The client's side of a cut: two reads of every shard, between which none has committed a write.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_raft::GroupId;
 
-use crate::backup::view_head::ViewHead;
-use crate::backup::wire::{Lost, Words, list_of, number_of, words};
+use crate::backup::view_head::{ViewHead, decode_ids};
+use crate::backup::wire::{Lost, Words, bytes_of, list_of, number_of, words};
+use crate::command::transaction_id::TransactionId;
 use crate::planted::{Bug, planted};
 use crate::{ClusterMap, Reply, SLOT_COUNT, SlotId};
 
-/// The commands of a cut, in three rounds. Each has one command for each shard, and begins when
-/// all replies to the round before have come.
+/// The commands of a cut, in four rounds. Each has at most one command for each shard, and begins
+/// when all replies to the round before have come.
 #[derive(Clone, Debug)]
 pub struct Cut {
     /// A slot of each shard.
@@ -63,7 +64,7 @@ impl Cut {
         self.slots.iter().enumerate().map(seal).collect()
     }
 
-    /// The views of all shards, which know the transactions that count as committed.
+    /// The views of all shards. [`Self::settle`] must follow.
     ///
     /// # Errors
     /// If a shard has no view, or the groups have split since the layout was read. The commands end
@@ -81,9 +82,31 @@ impl Cut {
         if let Some(lost) = failed.or(has_split.then(|| Lost("the groups have split".to_owned()))) {
             return Err((lost, parsed.iter().flatten().map(ViewHead::end).collect()));
         }
-        let mut views: Vec<_> = parsed.into_iter().flatten().collect();
-        // A decision is forgotten only after all participants have committed the outcome.
-        let decided: BTreeSet<_> = views.iter().flat_map(|view| view.decided.clone()).collect();
+        Ok(parsed.into_iter().flatten().collect())
+    }
+
+    /// Asks for the outcomes of the transactions that all witnesses have prepared in the views.
+    /// Their clients may have had a reply, or their coordinators may still withdraw them.
+    pub fn questions(views: &[ViewHead]) -> Vec<Words> {
+        let prepared = all_prepared(views);
+        let decides_any = |view: &&ViewHead| view.undecided().any(|it| prepared.contains(&it.0));
+        views.iter().filter(decides_any).map(ViewHead::outcomes).collect()
+    }
+
+    /// Tells the views which transactions count as committed, by the answers to the questions.
+    ///
+    /// # Errors
+    /// If a question has failed.
+    pub fn settle(views: &mut [ViewHead], answers: &[Reply]) -> Result<(), Lost> {
+        // A decision is forgotten only after the buckets that it names have committed the outcome.
+        let mut decided: BTreeSet<_> = views.iter().flat_map(|it| it.decided.clone()).collect();
+        let prepared = all_prepared(views);
+        for answer in answers {
+            let committed =
+                bytes_of(answer).and_then(decode_ids).ok_or_else(|| Lost::of(answer))?;
+            decided.extend(committed.into_iter().filter(|id| prepared.contains(id)));
+        }
+        decided.extend(prepared.iter().filter(|_| planted(Bug::BackupTrustsPrepares)));
         for bucket in views.iter_mut().flat_map(|view| &mut view.buckets) {
             let committed = bucket.prepared.iter().filter(|id| decided.contains(id));
             bucket.committed = committed.copied().collect();
@@ -91,8 +114,19 @@ impl Cut {
                 bucket.committed.clear();
             }
         }
-        Ok(views)
+        Ok(())
     }
+}
+
+/// The transactions of which the views have all final prepares.
+fn all_prepared(views: &[ViewHead]) -> BTreeSet<TransactionId> {
+    let mut counts = BTreeMap::new();
+    for &(id, _) in views.iter().flat_map(|view| &view.votes) {
+        *counts.entry(id).or_insert(0) += 1;
+    }
+    let undecided = views.iter().flat_map(ViewHead::undecided);
+    let has_all = |(id, count): &_| counts[id] == *count && !planted(Bug::BackupSkipsUndecided);
+    undecided.filter(has_all).map(|(id, _)| id).collect()
 }
 
 /// The first slot of each bucket, in ascending order.

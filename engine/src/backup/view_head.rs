@@ -19,6 +19,9 @@ pub struct ViewHead {
     pub buckets: Vec<BucketHead>,
     /// The commits that its buckets remember.
     pub(crate) decided: Vec<TransactionId>,
+    /// The final prepares that its witnesses have. Each has the number of all witnesses if this one
+    /// decides, and otherwise 0.
+    pub(crate) votes: Vec<(TransactionId, usize)>,
 }
 
 /// One bucket of a view.
@@ -108,8 +111,15 @@ impl ViewHead {
     /// If the leader has opened no view.
     pub fn parse(reply: &Reply) -> Result<Self, Lost> {
         let parse = || {
-            let [term, number, index, log, ahead, decided, buckets] = list_of(reply)? else {
+            let [term, number, index, log, ahead, decided, buckets, votes @ ..] = list_of(reply)?
+            else {
                 return None;
+            };
+            let vote = |vote| match list_of(vote)? {
+                [id, count] => {
+                    TransactionId::decode(bytes_of(id)?).zip(number_of(count)?.try_into().ok())
+                }
+                _ => None,
             };
             let buckets = list_of(buckets).filter(|it| !it.is_empty())?;
             let ahead_ms = number_of(ahead).map(u64::cast_signed);
@@ -119,6 +129,7 @@ impl ViewHead {
                 clock: ShardClock { log_ms: number_of(log)?, ahead_ms },
                 buckets: buckets.iter().map(BucketHead::parse).collect::<Option<_>>()?,
                 decided: decode_ids(bytes_of(decided)?)?,
+                votes: votes.iter().map(vote).collect::<Option<_>>()?,
             })
         };
         parse().ok_or_else(|| Lost::of(reply))
@@ -134,6 +145,16 @@ impl ViewHead {
         words("END", &[self.buckets[0].slot.get().into(), self.name.0, self.name.1])
     }
 
+    /// The command that waits for the outcomes of its [undecided](Self::undecided) transactions.
+    pub(super) fn outcomes(&self) -> Words {
+        words("OUTCOMES", &[self.buckets[0].slot.get().into(), self.name.0, self.name.1])
+    }
+
+    /// Those of its `votes` that it decides.
+    pub(crate) fn undecided(&self) -> impl Iterator<Item = (TransactionId, usize)> {
+        self.votes.iter().copied().filter(|&(_, count)| count > 0)
+    }
+
     pub(crate) fn to_reply(&self) -> Reply {
         let bucket = |it: &BucketHead| {
             let numbers = [it.slot.get().into(), it.bytes, it.digest].map(integer);
@@ -146,11 +167,22 @@ impl ViewHead {
             Reply::Bulk(encode_ids(&self.decided)),
             Reply::Array(self.buckets.iter().map(bucket).collect()),
         ];
-        Reply::Array(numbers.into_iter().chain(rest).collect())
+        let vote = |&(id, count): &(TransactionId, usize)| {
+            Reply::Array(vec![Reply::Bulk(id.encode().into()), Reply::count(count)])
+        };
+        Reply::Array(numbers.into_iter().chain(rest).chain(self.votes.iter().map(vote)).collect())
     }
 }
 
-pub(super) fn encode_ids(ids: &[TransactionId]) -> Vec<u8> {
+/// See [`ViewHead::votes`].
+pub(crate) fn votes_of(bucket: &Bucket) -> impl Iterator<Item = (TransactionId, usize)> {
+    let finals = bucket.transactions().prepared().iter().filter(|(_, it)| it.is_final());
+    finals.map(|(&id, it)| {
+        (id, if bucket.has_slot(id.decider) { it.command.view().witnesses().len() } else { 0 })
+    })
+}
+
+pub(crate) fn encode_ids(ids: &[TransactionId]) -> Vec<u8> {
     ids.iter().flat_map(|id| id.encode()).collect()
 }
 

@@ -14,17 +14,21 @@ pub(crate) enum Step {
     Keep,
     /// `term view`.
     End,
+    /// `term view`. It answers with the undecided transactions of the view that are committed, once
+    /// all have their outcome.
+    Outcomes,
 }
 
 impl Step {
     /// Each with its word, and the count of its numbers.
-    pub(super) const ALL: [(&str, (Self, usize)); 6] = [
+    pub(super) const ALL: [(&str, (Self, usize)); 7] = [
         ("mark", (Self::Mark, 1)),
         ("seal", (Self::Seal, 2)),
         ("open", (Self::Open, 0)),
         ("read", (Self::Read, 4)),
         ("keep", (Self::Keep, 2)),
         ("end", (Self::End, 2)),
+        ("outcomes", (Self::Outcomes, 2)),
     ];
 
     pub(crate) fn from_flags(flags: u8) -> Option<Self> {

@@ -22,7 +22,7 @@ use crate::command::limits::STRING_BYTES_MAX;
 use crate::command::signature::{Arg, Signature};
 pub(crate) use crate::command::table::Op;
 use crate::command::tag::{SessionTag, TAG_BYTES};
-use crate::command::transaction_id::{TransactionId, decode_slots};
+use crate::command::transaction_id::{TransactionId, slots_in};
 use crate::planted::{Bug, planted};
 use crate::{Database, SlotId, WallMillis};
 
@@ -227,14 +227,16 @@ pub(crate) fn op_of(bytes: &[u8]) -> Option<Op> {
 /// Whether the arguments of an encoded command have the formats that its row declares.
 fn has_formats(view: &CommandView<'_>) -> bool {
     let is_id = |bytes| TransactionId::decode(bytes).is_some();
+    let has_id = |bytes| TransactionId::split(bytes).and_then(|it| slots_in(it.1)).is_some();
     let mut args = view.args();
     view.signature().args.iter().all(|kind| match kind {
         Arg::Integer => args.next().is_some_and(|arg| arg.len() == 8),
         Arg::Fields => args.next().is_some_and(|arg| field::are_fields(arg, STRING_BYTES_MAX)),
         Arg::TransactionId => args.next().is_some_and(is_id),
         Arg::TransactionIdOrEmpty => args.next().is_some_and(|arg| arg.is_empty() || is_id(arg)),
-        Arg::TransactionIds => args.all(is_id),
-        Arg::Slots => args.next().and_then(decode_slots).is_some(),
+        Arg::TransactionIdAndSlots => args.next().is_some_and(has_id),
+        Arg::TransactionIds => args.all(has_id),
+        Arg::Slots => args.next().and_then(slots_in).is_some(),
         Arg::Tag => args.next().is_some_and(|arg| arg.len() == TAG_BYTES),
         Arg::SavedReply => {
             args.next().is_none_or(|tag| tag.len() == TAG_BYTES && args.next().is_some())
@@ -373,7 +375,7 @@ impl<'a> CommandView<'a> {
         &self.op.definition().signature
     }
 
-    pub(super) const fn has_parts(&self) -> bool {
+    pub(crate) const fn has_parts(&self) -> bool {
         self.signature().has_commands
     }
 
@@ -450,6 +452,11 @@ impl<'a> CommandView<'a> {
     pub(super) fn part_ranges(&self) -> impl Iterator<Item = (usize, usize)> + use<'a> {
         let count = if self.has_parts() { usize::MAX } else { 0 };
         self.ranges().take(count).skip(self.signature().first_key as usize)
+    }
+
+    /// Where one of its parts begins in its encoding.
+    pub(crate) fn start_of(&self, part: &Self) -> usize {
+        part.bytes.as_ptr().addr() - self.bytes.as_ptr().addr()
     }
 
     /// All arguments.

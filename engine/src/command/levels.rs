@@ -17,6 +17,7 @@ impl CommandView<'_> {
 /// No command of a client is refused for its level. So that the gate is tested, tests mark a key.
 fn is_of_level_8(command: &CommandView<'_>) -> bool {
     command.has_hold_tag()
+        || command.is_of_one_round()
         || matches!(command.op, Op::Hold | Op::Release | Op::Return | Op::Split)
         || (cfg!(feature = "testing") && command.first_key() == Some(KEY_OF_LEVEL_8.as_bytes()))
 }

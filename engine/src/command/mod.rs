@@ -139,7 +139,7 @@ impl Command {
         Some(Self::of_checked(payload, op, slot))
     }
 
-    const fn of_checked(payload: Payload, op: Op, slot: SlotId) -> Self {
+    pub(crate) const fn of_checked(payload: Payload, op: Op, slot: SlotId) -> Self {
         Self {
             payload,
             slot,

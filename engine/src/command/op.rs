@@ -271,8 +271,8 @@ impl<'a> CommandView<'a> {
 
     /// Whether the reply is `+OK` whatever the store holds, so that it may be sent at commit,
     /// before the command is applied.
-    pub(crate) const fn replies_at_commit(&self) -> bool {
-        !self.has_tag() && matches!(self.old(), Old::Ignored)
+    pub(crate) fn replies_at_commit(&self) -> bool {
+        !self.has_tag() && matches!(self.old(), Old::Ignored) && !self.is_final_prepare()
     }
 
     /// Whether it is a blind write, which a coordinator can execute without reading its keys. One

@@ -45,7 +45,9 @@ pub(crate) enum Arg {
     TransactionId,
     /// A transaction id, or an empty argument.
     TransactionIdOrEmpty,
-    /// One or more transaction ids.
+    /// A transaction id, and behind it any number of slots.
+    TransactionIdAndSlots,
+    /// One or more of those.
     TransactionIds,
     /// One slot of each participant of a transaction.
     Slots,
@@ -76,6 +78,7 @@ impl Arg {
             | Self::Fields
             | Self::TransactionId
             | Self::TransactionIdOrEmpty
+            | Self::TransactionIdAndSlots
             | Self::Slots
             | Self::Tag => (1, 1),
         }
@@ -162,6 +165,7 @@ impl Signature {
             | Arg::Fields
             | Arg::TransactionId
             | Arg::TransactionIdOrEmpty
+            | Arg::TransactionIdAndSlots
             | Arg::TransactionIds
             | Arg::Slots
             | Arg::Tag

@@ -104,7 +104,7 @@ entries {
     /// A whole transaction on one shard. It releases the locks of the holder.
     Apply = 35 [Write TwoPhase Ignored] (holder: TransactionIdOrEmpty, command: Commands);
     /// Locks the keys of the commands, and keeps the commands until the decision.
-    Prepare = 36 [Write TwoPhase Ignored] (id: TransactionId, command: Commands);
+    Prepare = 36 [Write TwoPhase Ignored] (id: TransactionIdAndSlots, command: Commands);
     /// Commits or aborts, unless the deciding bucket has another decision.
     Decide = 37 [Write TwoPhase Metadata] (id: TransactionId, shards: Slots, reply: SavedReply);
     /// Delivers the decision to all buckets of a shard.
@@ -497,7 +497,8 @@ commands {
         { reach: Node, in_multi: Report, paused_by: Nothing };
     KvBackup "kv.backup" "0.1.0" Cluster Slow [Admin NoScript]
         "Reads a shard for coracle backup."
-        (step: Bytes, slot: Integer) "MARK | SEAL | OPEN | READ | KEEP | END slot [argument ...]"
+        (step: Bytes, slot: Integer)
+        "MARK | SEAL | OUTCOMES | OPEN | READ | KEEP | END slot [argument ...]"
         scope(Keyspace) parse(keyspace::backup) like(Backup);
     KvLoad "kv.load" "0.1.0" Cluster Slow [Admin NoScript Loading]
         "Serves a restore or an import, or abandons one."

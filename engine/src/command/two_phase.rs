@@ -9,13 +9,18 @@
 //! within its bucket; such parts come first. An [`Op::Note`] has the events of a key, and no effect
 //! on a live one. An [`Op::Hold`] keeps what a pop has taken from it. An expiry may be negative: a
 //! moment of log time, top bit set.
+//!
+//! A *final* prepare has slots behind its transaction id, and its *witness* is the bucket of its
+//! own slot. The deciding bucket's names all witnesses, and each other one the deciding bucket.
 
 use coracle_raft::Payload;
 use smallvec::SmallVec;
 
 use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::{HIDES, TIMED};
-use crate::command::transaction_id::{TransactionId, encode_slots};
+use crate::command::transaction_id::{
+    TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots, slots_in,
+};
 use crate::command::{Command, SessionTag};
 use crate::{Reply, SlotId, WallMillis};
 
@@ -40,6 +45,9 @@ pub(crate) const WAITS: u8 = 1;
 pub(crate) const AGAIN: u8 = 2;
 /// Flag of [`Op::Prepare`], with [`AGAIN`]: it may have buckets that the earlier one had not.
 pub(crate) const EXTENDS: u8 = 4;
+/// Flag of [`Op::Prepare`]: it only takes locks, together with those of other shards. Applying
+/// ignores it.
+pub(crate) const LOCKS_AHEAD: u8 = 16;
 /// Flag of [`Op::Apply`], [`Op::Prepare`] and [`Op::Stage`]: a full node takes it although it adds
 /// memory. Applying ignores it.
 pub(crate) const ALLOWS_OOM: u8 = 8;
@@ -51,6 +59,8 @@ pub(crate) const NOTED: u8 = 2;
 pub(crate) const RECEIPTS: u8 = 32;
 /// Flag of [`Op::Decide`] and [`Op::Finish`]; without it they abort.
 pub(crate) const COMMIT: u8 = 1;
+/// Flag of [`Op::Decide`]: it aborts also after a final prepare.
+pub(crate) const WITHDRAWS: u8 = 2;
 /// Flag of [`Op::Forget`]: the coordinator may not know the decisions yet.
 pub(crate) const UNACKNOWLEDGED: u8 = 1;
 
@@ -62,12 +72,47 @@ impl<'a> CommandView<'a> {
     #[inline]
     pub(crate) fn txn_id(&self) -> Option<TransactionId> {
         let has_one = self.op.is_two_phase() || matches!(self.op, Op::Fetch | Op::Renew);
-        has_one.then(|| TransactionId::decode(self.arg(0))).flatten()
+        has_one.then(|| TransactionId::split(self.arg(0))).flatten().map(|it| it.0)
+    }
+
+    /// Whether it is a final prepare, or the witness's share of one.
+    #[inline]
+    pub(crate) fn is_final_prepare(&self) -> bool {
+        self.op == Op::Prepare && self.arg(0).len() > TRANSACTION_ID_BYTES
+    }
+
+    /// For such a prepare: the buckets that it names.
+    pub(crate) fn witnesses(&self) -> Vec<SlotId> {
+        decode_slots(&self.arg(0)[TRANSACTION_ID_BYTES..]).expect("they were checked by parse")
+    }
+
+    /// For [`Op::Forget`]: each transaction, with a slot of the bucket that has its decision.
+    pub(crate) fn forgotten(&self) -> impl Iterator<Item = (TransactionId, SlotId)> + use<'a> {
+        let keeper = |slots| slots_in(slots)?.next();
+        let ids = self.args().filter_map(TransactionId::split);
+        ids.map(move |(txn_id, slots)| (txn_id, keeper(slots).unwrap_or(txn_id.decider)))
+    }
+
+    /// Whether it is a step that only a commit in one round has.
+    pub(super) fn is_of_one_round(&self) -> bool {
+        match self.op {
+            Op::Decide => {
+                self.flags & WITHDRAWS != 0
+                    || self.txn_id().is_some_and(|it| it.decider != self.slot)
+            }
+            Op::Forget => self.args().any(|it| it.len() > TRANSACTION_ID_BYTES),
+            _ => self.is_final_prepare(),
+        }
     }
 
     /// Whether it is a fetch that may get [previews](crate::execute::preview) of locked keys.
     pub(crate) const fn takes_previews(&self) -> bool {
         matches!(self.op, Op::Fetch) && self.at.0 == TAKES_PREVIEWS
+    }
+
+    /// Whether it is such a fetch, and a commit or a second fetch can still check its versions.
+    pub(crate) const fn is_checked_later(&self) -> bool {
+        self.takes_previews() && self.flags & (WITH_ROWS | VERIFIES) != VERIFIES
     }
 
     /// Whether a part has done its work once the leader has checked it. That is so for a condition,
@@ -123,7 +168,7 @@ impl Command {
     #[inline(never)]
     fn without_conditions(&self) -> Option<Payload> {
         let view = self.view();
-        if view.txn_id().is_some() || !view.parts().next()?.is_spent_by_check() {
+        if view.txn_id().is_some() || !view.parts().any(|it| it.is_spent_by_check()) {
             return None;
         }
         let mut args = SmallVec::<[&[u8]; 16]>::with_capacity(view.arg_count());
@@ -263,6 +308,20 @@ pub(crate) fn prepare(txn_id: TransactionId, flags: u8, parts: &[Command]) -> Co
     with_txn_id(timed(Op::Prepare, flags, parts[0].slot()), Some(txn_id), bytes)
 }
 
+/// Its answer is a [`Vote`]. A part must be in the bucket of `witness`, which keeps `named`.
+pub(crate) fn final_prepare(
+    txn_id: TransactionId,
+    flags: u8,
+    (witness, named): (SlotId, &[SlotId]),
+    parts: &[Command],
+) -> Command {
+    let head = txn_id.with_slots(named);
+    let mut args = SmallVec::<[&[u8]; 16]>::with_capacity(1 + parts.len());
+    args.push(&head);
+    parts.iter().for_each(|part| args.push(part.payload().bytes()));
+    timed(Op::Prepare, flags, witness).encode(&args)
+}
+
 /// Its answer is a [`Vote`]. `parts` are encoded commands, and `slot` is that of the first.
 pub(crate) fn stage<'a>(
     txn_id: TransactionId,
@@ -309,9 +368,15 @@ pub(crate) fn commit(
     }
 }
 
-/// Aborts, unless the transaction is committed. The answer is a [`Verdict`].
-pub(crate) fn inquire(txn_id: TransactionId) -> Command {
-    timed(Op::Decide, 0, txn_id.decider).encode(&[&txn_id.encode(), &[]])
+/// Has the bucket of `slot` abort, unless it has a commit or a final prepare of the transaction.
+/// The answer is a [`Verdict`].
+pub(crate) fn inquire(txn_id: TransactionId, slot: SlotId) -> Command {
+    timed(Op::Decide, 0, slot).encode(&[&txn_id.encode(), &[]])
+}
+
+/// Aborts, unless the deciding bucket has the commit. The answer is a [`Verdict`].
+pub(crate) fn withdraw(txn_id: TransactionId) -> Command {
+    timed(Op::Decide, WITHDRAWS, txn_id.decider).encode(&[&txn_id.encode(), &[]])
 }
 
 /// Tells the shard of `slot` the outcome.
@@ -319,11 +384,14 @@ pub(crate) fn finish(txn_id: TransactionId, slot: SlotId, is_committed: bool) ->
     timed(Op::Finish, u8::from(is_committed) * COMMIT, slot).encode(&[&txn_id.encode()])
 }
 
-/// Drops decisions of one shard.
-pub(crate) fn forget(txn_ids: &[TransactionId], flags: u8) -> Command {
-    let header = Header { flags, ..Header::new(Op::Forget, txn_ids[0].decider, WallMillis(0)) };
-    let txn_ids: Vec<_> = txn_ids.iter().map(|txn_id| txn_id.encode()).collect();
-    header.encode(&txn_ids.iter().map(|txn_id| &txn_id[..]).collect::<Vec<_>>())
+/// Drops decisions of one shard, each from the bucket of its slot.
+pub(crate) fn forget(decisions: &[(TransactionId, SlotId)], flags: u8) -> Command {
+    let header = Header { flags, ..Header::new(Op::Forget, decisions[0].1, WallMillis(0)) };
+    let encode = |&(txn_id, keeper): &(TransactionId, SlotId)| {
+        txn_id.with_slots(Some(keeper).filter(|&it| it != txn_id.decider).as_slice())
+    };
+    let args: Vec<_> = decisions.iter().map(encode).collect();
+    header.encode(&args.iter().map(|it| &it[..]).collect::<Vec<_>>())
 }
 
 /// A participant's vote on [`Op::Apply`] or [`Op::Prepare`].
@@ -333,13 +401,16 @@ pub(crate) enum Vote {
     Yes,
     /// It was not appended. Another attempt may pass, with a number above `floor`.
     No { floor: u64 },
+    /// The same for a final prepare that is in the log, but that its witness has not taken.
+    Late { floor: u64 },
 }
 
 impl Vote {
-    pub(crate) const fn into_reply(self) -> Reply {
+    pub(crate) fn into_reply(self) -> Reply {
         match self {
             Self::Yes => Reply::OK,
             Self::No { floor } => Reply::Integer(floor.cast_signed()),
+            Self::Late { floor } => Reply::Array(vec![Reply::Integer(floor.cast_signed())]),
         }
     }
 
@@ -348,18 +419,24 @@ impl Vote {
         match reply {
             Reply::Status("OK") => Ok(Self::Yes),
             Reply::Integer(floor) => Ok(Self::No { floor: floor.cast_unsigned() }),
+            Reply::Array(ref list) => match list[..] {
+                [Reply::Integer(floor)] => Ok(Self::Late { floor: floor.cast_unsigned() }),
+                _ => Err(reply),
+            },
             other => Err(other),
         }
     }
 }
 
-/// The deciding bucket's reply to [`Op::Decide`].
+/// A bucket's reply to [`Op::Decide`].
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Verdict {
     Committed,
     Aborted,
     /// It is aborted, or all its participants have applied the commit long ago.
     Forgotten,
+    /// The bucket has a final prepare, and no outcome.
+    Prepared,
     /// It is aborted, because its session has this answer to it.
     Answered(Reply),
 }
@@ -370,6 +447,7 @@ impl Verdict {
             Self::Aborted => Reply::Integer(0),
             Self::Committed => Reply::Integer(1),
             Self::Forgotten => Reply::Integer(2),
+            Self::Prepared => Reply::Integer(3),
             Self::Answered(reply) => Reply::Array(vec![reply]),
         }
     }
@@ -380,6 +458,7 @@ impl Verdict {
             Reply::Integer(0) => Ok(Self::Aborted),
             Reply::Integer(1) => Ok(Self::Committed),
             Reply::Integer(2) => Ok(Self::Forgotten),
+            Reply::Integer(3) => Ok(Self::Prepared),
             Reply::Array(mut replies) if replies.len() == 1 => {
                 Ok(Self::Answered(replies.remove(0)))
             }

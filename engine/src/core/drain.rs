@@ -52,6 +52,7 @@ impl Core {
             count: 0,
             newest_segment: self.ctx.newest_segment,
             next_checkpoint: self.checkpoints.newest + 1,
+            has_many_shards: !self.ctx.config.map.is_whole(),
             groups: Vec::new(),
         };
         if mode == Drain::All && self.absent.has_unwritten() {
@@ -121,6 +122,17 @@ impl Core {
     pub const fn may_defer_batch(&self) -> bool {
         let tally = &self.ctx.tally;
         tally.deferrable_bytes > 0 && tally.deferrable_bytes == tally.unbatched_bytes
+    }
+
+    /// Whether the next drain may do no more than end a transaction. A full one would write the
+    /// outcome at once if it commits eagerly, so an urgent one should come first.
+    pub fn may_end_transaction(&self) -> bool {
+        let ctx = &self.ctx;
+        ctx.groups.are_eager
+            && ctx.tally.unbatched_bytes == 0
+            && self.coordinator.awaits_votes()
+            && (!ctx.out.outcomes.is_empty()
+                || self.withheld.is_due(ctx.persisted_batch, ctx.ticks))
     }
 
     /// Whether a push and its pop were answered since the last batch, and not all clients that were

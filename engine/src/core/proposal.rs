@@ -119,10 +119,11 @@ pub(super) fn append(
     if !are_eager && ctx.polls.are_in(id) {
         ctx.polls.note_proposal(&group.store, &command.view());
     }
-    if matches!(command.op(), Op::Finish | Op::Forget | Op::Release)
-        && !are_eager
-        && !group.holds_urgent_read()
-    {
+    let may_wait = match command.op() {
+        Op::Finish | Op::Forget => true,
+        op => op == Op::Release && !are_eager,
+    };
+    if may_wait && !group.holds_urgent_read() {
         ctx.tally.deferrable_bytes += command.payload().len();
     }
     ctx.counters.proposals += 1;

@@ -212,7 +212,7 @@ impl Core {
             let bucket = group.store.bucket(SlotId::of_key(key));
             let item = bucket.and_then(|bucket| bucket.peek(key));
             let located = item.and_then(|item| item.value().located());
-            located.is_some_and(|located| located.location == location)
+            located.is_some_and(|located| located.location.is_in(location, payload.len()))
         };
         if is_command {
             CommandView::parse(payload).is_some_and(|view| view.keys().any(refers))

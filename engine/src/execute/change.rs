@@ -3,10 +3,10 @@
 
 use crate::SlotId;
 use crate::command::Command;
-use crate::command::encoding::{Header, Op};
+use crate::command::encoding::{CommandView, Header, Op};
 use crate::command::flags::splice;
-use crate::store::Collection;
 use crate::store::collection::edit_from_nothing;
+use crate::store::{Collection, SMALL_VALUE_BYTES};
 
 /// The change of one key.
 #[derive(Debug)]
@@ -85,4 +85,12 @@ impl Change {
             }
         }
     }
+}
+
+/// Whether a part sets a string that is to stay in the log.
+#[inline]
+pub(crate) fn sets_long_value(part: &CommandView<'_>) -> bool {
+    part.op == Op::Set
+        && part.bytes().len() > CommandView::AROUND_PAIR + SMALL_VALUE_BYTES
+        && part.arg(1).len() > SMALL_VALUE_BYTES
 }

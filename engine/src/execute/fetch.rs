@@ -20,6 +20,7 @@ use crate::command::two_phase::{
 };
 use crate::command::{Command, absence};
 use crate::execute::carried_expiry::ShardTime;
+use crate::execute::occasion::Occasion;
 use crate::execute::partial_reply::PartialReply;
 use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
@@ -36,7 +37,7 @@ const COLLECTION_BYTES: usize = 32;
 /// Bytes of a collection that is sent to a node with a replica, where a second fetch gets any.
 const SENT_BYTES_MAX: usize = 16 << 10;
 
-/// A key has the lock of another transaction.
+/// A key has the lock of another transaction, or the answer is tentative.
 const LOCKED: u64 = 1;
 /// The fetch holds locks itself, and the owner of such a lock may be waiting for them.
 const CONTESTED: u64 = 2;
@@ -100,6 +101,8 @@ pub(crate) struct Found {
     pub(crate) is_local: bool,
     /// It is missing, and a client's `WATCH` demands that it stays so.
     pub(crate) must_stay_absent: bool,
+    /// It exists, although a pass has guessed that it is missing.
+    pub(crate) was_misguessed: bool,
     /// For a remote collection: what its leader has answered last.
     pub(crate) probed: Vec<Probed>,
     /// How often it has answered.
@@ -158,11 +161,10 @@ pub(super) fn fetch(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    now: LogClock,
-    is_local: bool,
-    mut previews: &[(usize, Option<Item>)],
+    Occasion { now, is_local, is_tentative, mut previews, .. }: Occasion<'_>,
 ) -> Result<Reply, ReadBlocked> {
-    let (mut numbers, mut replies) = (vec![now.wall(), 0], vec![Reply::Null]);
+    let (mut numbers, mut replies) =
+        (vec![now.wall(), u64::from(is_tentative) * LOCKED], vec![Reply::Null]);
     let (mut missing, mut bytes, holder) = (Vec::new(), 0, view.txn_id());
     let (mut collections, mut told_us) = (Vec::new(), 0);
     let keys: Vec<_> = view.keys().map(|key| (SlotId::of_key(key), key)).collect();

@@ -13,7 +13,8 @@ use crate::values::located::Wanted;
 pub(crate) struct LogCommand<'a> {
     pub(crate) view: CommandView<'a>,
     pub(crate) payload: &'a Payload,
-    /// The location of its record in the core's log; `None` if it may not be readable there.
+    /// The location of its record in the core's log; `None` if it may not be readable there. For
+    /// the share of a bucket in a coordinator's entry, that of its first part.
     pub(crate) location: Option<LogLocation>,
     pub(crate) index: LogIndex,
     /// The log clock as of this entry.

@@ -17,6 +17,7 @@ use crate::execute::change::Change;
 use crate::execute::copies::{Copies, KeyMap};
 use crate::execute::holds;
 use crate::execute::listings::{Listing, Scans};
+use crate::execute::lookalikes::Lookalikes;
 use crate::execute::lookups::KeyLookups;
 use crate::execute::notes::Notes;
 use crate::execute::questions::{NodeAnswers, NodeCall, Question, Wait};
@@ -55,6 +56,7 @@ pub(super) struct Pass {
     pub(super) is_interrupted: bool,
     pub(super) progress: Progress,
     pub(super) read_ahead: ReadAhead,
+    pub(super) lookalikes: Lookalikes,
     /// In a large command, the memory of what was fetched since the pass began.
     pub(super) awaited_bytes: usize,
     /// See [`Evaluation::told_us`].
@@ -80,7 +82,7 @@ pub(super) struct Pass {
     /// See [`Evaluation::needs_round`].
     pub(super) needs_round: bool,
     /// It does not count even if the keys in its questions are missing: it has left out a write on
-    /// one of them, or has listed a key that it takes for missing.
+    /// one of them, has listed a key that it takes for missing, or has taken one for another.
     pub(super) is_void: bool,
     /// A watched key has changed.
     is_watch_broken: bool,

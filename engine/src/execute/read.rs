@@ -6,37 +6,26 @@ use ahash::RandomState;
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
 use crate::execute::keys::Items;
+pub(crate) use crate::execute::occasion::Occasion;
 pub(crate) use crate::execute::partial_reply::PartialReply;
 use crate::execute::partial_reply::{Pending, ReadSnapshot};
 pub(crate) use crate::execute::stop::{ReadBlocked, readable};
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::execute::work_budget::{Allowance, WorkBudget};
 use crate::execute::{dispatch, fetch, probe};
-use crate::store::{Item, LogClock, Store};
+use crate::store::Store;
 use crate::values::cache::Cache;
 use crate::values::located::Fetched;
-
-/// The circumstances of a read.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Occasion<'a> {
-    pub(crate) now: LogClock,
-    /// Differs from read to read, for random choices.
-    pub(crate) seed: u64,
-    /// The reply stays on this node.
-    pub(crate) is_local: bool,
-    /// For a fetch: what takes the place of keys, in their order.
-    pub(crate) previews: &'a [(usize, Option<Item>)],
-}
 
 /// Answers a read that fits a step.
 pub(crate) fn read(
     store: &Store,
     values: &mut Values<'_>,
     view: &CommandView<'_>,
-    Occasion { now, seed, is_local, previews }: Occasion<'_>,
+    occasion @ Occasion { now, seed, .. }: Occasion<'_>,
 ) -> Result<Reply, ReadBlocked> {
     if view.op == Op::Fetch {
-        return fetch::fetch(store, values, view, now, is_local, previews);
+        return fetch::fetch(store, values, view, occasion);
     }
     let Some(bucket) = store.bucket(view.slot) else {
         return Ok(Reply::error(FOREIGN_SLOT));

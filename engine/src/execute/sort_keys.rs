@@ -90,7 +90,7 @@ impl Workspace {
     fn lack(&self, key: &[u8], pattern: Pattern<'_>) -> Option<Need> {
         let kind = self.copies.original(key)?.value().collection().map(|it| it.kind());
         match (kind, pattern.field) {
-            (None, None) => (self.known[key].need < Need::Value).then_some(Need::Value),
+            (None, None) => (self.known.get(key)?.need < Need::Value).then_some(Need::Value),
             (Some(Kind::String), None) | (Some(Kind::Hash), Some(_)) => {
                 self.is_remote(key).then_some(Need::Whole)
             }

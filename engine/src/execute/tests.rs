@@ -449,5 +449,5 @@ fn a_backup_lets_no_key_expire_between_two_prepares() {
 }
 
 const fn occasion(now: LogClock) -> read::Occasion<'static> {
-    read::Occasion { previews: &[], now, seed: 0, is_local: true }
+    read::Occasion { previews: &[], now, seed: 0, is_local: true, is_tentative: false }
 }

@@ -6,9 +6,10 @@
 //! transactions that meet no limit, see [`super::bounds`]. Earlier releases sent any, and their
 //! entries are applied as they were then.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use coracle_raft::Payload;
+use coracle_raft::{LogLocation, Payload};
 
 use crate::Reply;
 use crate::command::encoding::{CommandView, Op};
@@ -23,7 +24,7 @@ use crate::execute::work_budget::WorkBudget;
 use crate::execute::{REPLY_BYTES_MAX, dispatch, version};
 use crate::planted::{Bug, planted};
 use crate::reply::{ErrorKind, ErrorKinds};
-use crate::store::Bucket;
+use crate::store::{Bucket, SMALL_VALUE_BYTES};
 use crate::values::located::{Fetched, Wanted};
 
 /// Bytes of old values that one transaction may need, with what `SETRANGE` and `BITFIELD` add to
@@ -58,18 +59,25 @@ pub(super) fn execute(
     // Only a replica that needs the reply executes the reads, so they share nothing with writes.
     let (reads, writes) = (WorkBudget::new(!command.seed()), WorkBudget::new(command.seed()));
     let (mut results, mut bytes, mut taken_bytes) = (Vec::new(), 0, 0);
+    let last_uses = OnceCell::new();
     for part in command.view.parts().filter(|part| part.op != Op::Unchanged) {
         let needs_reply = command.needs_reply && bytes <= effective(REPLY_BYTES_MAX);
         if planted(Bug::AnsweringReplicaSweeps)
             && needs_reply
             && let Some(sweep) = sweep_of(command.clock.wall() + 60_000, (1 << 10, 0), part.keys())
         {
-            write_part(bucket, &mut values, LogCommand { view: sweep.view(), ..command }, &writes);
+            write_part(
+                bucket,
+                &mut values,
+                LogCommand { view: sweep.view(), location: None, ..command },
+                &writes,
+            );
         }
         let (reply, kind) = match part.op.access() {
             Access::Write => {
                 writes.begin_reply(taken_bytes);
-                let part = LogCommand { view: part, needs_reply, ..command };
+                let location = location_of(&part, &command, &last_uses);
+                let part = LogCommand { view: part, location, needs_reply, ..command };
                 (write_part(bucket, &mut values, part, &writes), None)
             }
             Access::Read if needs_reply => read_part(bucket, &mut values, &part, &command, &reads),
@@ -87,6 +95,21 @@ pub(super) fn execute(
     *events = values.events;
     *work += reads.work() + writes.work();
     Ok(fit(results, taken_bytes, kinds))
+}
+
+/// Where the long strings of a part stay. Those that a later part uses must be in memory.
+/// `last_uses` has the start of the last part with each key.
+fn location_of<'a>(
+    part: &CommandView<'a>,
+    LogCommand { view, location, .. }: &LogCommand<'a>,
+    last_uses: &OnceCell<BTreeMap<&'a [u8], usize>>,
+) -> Option<LogLocation> {
+    let sets_long = matches!(part.op, Op::Set | Op::MSet)
+        && part.args().any(|arg| arg.len() > SMALL_VALUE_BYTES);
+    let (entry, start) = (location.filter(|_| sets_long)?, view.start_of(part));
+    let uses = |part: CommandView<'a>| part.keys().map(move |key| (key, view.start_of(&part)));
+    let last_uses = last_uses.get_or_init(|| view.parts().flat_map(uses).collect());
+    part.keys().all(|key| last_uses[key] == start).then(|| entry.part(start))
 }
 
 struct PartResult {
@@ -133,8 +156,7 @@ fn read_part(
     }
 }
 
-/// One write. Its values stay in memory until they are written out on their own: the index does not
-/// know positions within a transaction.
+/// One write, as if it were an entry of its own at the location of its part.
 fn write_part(
     bucket: &mut Bucket,
     values: &mut Values<'_>,
@@ -143,7 +165,7 @@ fn write_part(
 ) -> Reply {
     let bytes = command.view.bytes();
     let payload = Payload::new(bytes, coracle_crc::crc32c(bytes));
-    let command = LogCommand { payload: &payload, location: None, ..command };
+    let command = LogCommand { payload: &payload, ..command };
     dispatch::apply(bucket, values, &command, budget)
 }
 

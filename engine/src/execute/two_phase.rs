@@ -3,18 +3,24 @@
 //! The leader has checked locks and conditions, and the changes are final. So nothing here depends
 //! on another bucket, which a checkpoint may hold at another index, and no value is read.
 
-use coracle_raft::{LogIndex, Payload};
+use coracle_raft::{LogIndex, LogLocation, Payload};
 
 use crate::command::Command;
 use crate::command::encoding::{CommandView, Op};
 use crate::command::flags::{set, splice};
 use crate::command::transaction_id::{TransactionId, decode_slots};
-use crate::command::two_phase::{AGAIN, COMMIT, EXTENDS, NOTED, UNACKNOWLEDGED, Verdict};
+use crate::command::two_phase::{
+    AGAIN, COMMIT, EXTENDS, NOTED, UNACKNOWLEDGED, Verdict, Vote, WITHDRAWS,
+};
+use crate::execute::change::sets_long_value;
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::Values;
 use crate::execute::{holds, notes};
 use crate::planted::{Bug, planted};
-use crate::store::{Attempt, Bucket, Item, Kind, LogClock, Pair, REPLY_BYTES, decode_reply};
+use crate::store::{
+    Attempt, Bucket, Item, Kind, LogClock, Pair, Prepared, REPLY_BYTES, Value, decode_reply,
+};
+use crate::values::located::Located;
 use crate::{EventName, Reply, SlotId};
 
 /// Locking or changing a key takes about as long as looking at so many elements.
@@ -30,23 +36,20 @@ pub(super) fn execute(
     match (view.op, view.txn_id()) {
         (Op::Apply, holder) => {
             holder.and_then(|txn_id| entry.release(txn_id));
-            entry.change(&view);
+            entry.change(&view, command.location);
         }
-        (Op::Prepare, Some(txn_id)) => entry.prepare(txn_id),
+        (Op::Prepare, Some(txn_id)) => return entry.prepare(txn_id).into_reply(),
         (Op::Stage, Some(txn_id)) => entry.stage(txn_id),
         (Op::Decide, Some(txn_id)) => return entry.decide(txn_id).into_reply(),
         (Op::FinishPiece, Some(txn_id)) => entry.finish_piece(txn_id),
         (Op::Finish, Some(txn_id)) if entry.bucket.transactions().is_staging(txn_id) => {
             entry.end_staging(txn_id, view.flags & COMMIT != 0);
         }
-        (Op::Finish, Some(txn_id)) => {
-            if let Some(prepare) = entry.release(txn_id).filter(|_| view.flags & COMMIT != 0) {
-                entry.change(&prepare.view());
-            }
-        }
-        (Op::Forget, _) => {
-            view.args().filter_map(TransactionId::decode).for_each(|it| entry.forget(it));
-        }
+        (Op::Finish, Some(txn_id)) => entry.finish(txn_id),
+        (Op::Forget, _) => entry.bucket.change_tables(|tables| {
+            let may_lack = view.flags & UNACKNOWLEDGED != 0;
+            view.forgotten().for_each(|(txn_id, _)| tables.transactions.forget(txn_id, may_lack));
+        }),
         _ => {}
     }
     Reply::OK
@@ -63,7 +66,7 @@ pub(crate) fn commit_ahead(
 ) {
     let payload = &Payload::new(&[][..], 0);
     let command = LogCommand { view, payload, location: None, index, clock, needs_reply: false };
-    Entry { bucket, values, command }.change_keys(&view);
+    Entry { bucket, values, command }.change_keys(&view, None);
 }
 
 struct Entry<'a, 'b> {
@@ -73,39 +76,61 @@ struct Entry<'a, 'b> {
 }
 
 impl Entry<'_, '_> {
-    /// The leader has voted for it. If it comes too late all the same, the deciding bucket has
-    /// aborted the transaction, and will refuse the commit.
-    fn prepare(&mut self, txn_id: TransactionId) {
-        let LogCommand { view, payload, index, .. } = self.command;
+    /// The leader has admitted it. If it comes too late all the same, this bucket has aborted the
+    /// transaction. Only a final prepare waits for this vote; after others the commit is refused.
+    fn prepare(&mut self, txn_id: TransactionId) -> Vote {
+        let LogCommand { view, payload, index, location, .. } = self.command;
         let (table, decides) = (self.bucket.transactions(), self.bucket.has_slot(txn_id.decider));
+        let (is_new, floor) = (!table.prepared().contains_key(&txn_id), table.floor());
         let is_late = match view.flags & (AGAIN | EXTENDS) {
-            0 => decides && txn_id.number <= table.floor(),
-            AGAIN => !table.prepared().contains_key(&txn_id),
-            // Only the deciding bucket is sure to have had locks.
-            _ => {
-                (decides || planted(Bug::ExtensionDropped))
-                    && !table.prepared().contains_key(&txn_id)
+            _ if !decides && view.is_final_prepare() => {
+                is_new && txn_id.number <= floor && !planted(Bug::WitnessTakesLatePrepare)
             }
+            0 => decides && txn_id.number <= floor,
+            AGAIN => is_new,
+            // Only the deciding bucket is sure to have had locks.
+            _ => is_new && (decides || planted(Bug::ExtensionDropped)),
         };
         if has_early_notes(&view) {
             self.apply_notes(&view);
         }
-        if !is_late {
-            let command = Command::parse(payload.clone()).expect("it was checked");
-            self.bucket.change_tables(|tables| tables.transactions.prepare(txn_id, index, command));
+        if is_late {
+            return if planted(Bug::LateVoteSaysYes) { Vote::Yes } else { Vote::Late { floor } };
+        }
+        let command = Command::of_checked(payload.clone(), view.op, view.slot);
+        self.bucket.change_tables(|tables| {
+            tables.transactions.prepare(txn_id, index, command);
+            location.inspect(|&at| tables.transactions.note_logged(txn_id, (index, at)));
+        });
+        Vote::Yes
+    }
+
+    /// A witness remembers a commit: to an inquiry, a missing prepare would mean an abort.
+    fn finish(&mut self, txn_id: TransactionId) {
+        let LogCommand { view, index, .. } = self.command;
+        let location = self.logged_at(txn_id);
+        let Some(prepare) = self.release(txn_id).filter(|_| view.flags & COMMIT != 0) else {
+            return;
+        };
+        let prepare = prepare.view();
+        self.change(&prepare, location);
+        if prepare.is_final_prepare() && !planted(Bug::WitnessForgetsCommit) {
+            let named = prepare.witnesses();
+            self.bucket.change_tables(|it| it.transactions.decide(txn_id, index, named));
         }
     }
 
     /// As [`Entry::prepare`]. Its abort raises the floor, so no piece begins the transaction again.
     fn stage(&mut self, txn_id: TransactionId) {
-        let LogCommand { view, index, .. } = self.command;
+        let LogCommand { view, index, location, .. } = self.command;
         let table = self.bucket.transactions();
         let is_late = self.bucket.has_slot(txn_id.decider)
             && txn_id.number <= table.floor()
             && !table.is_staging(txn_id);
         if !is_late {
             self.values.work += KEY_WORK * view.arg_count() as u64;
-            self.bucket.change_tables(|tables| tables.transactions.stage(txn_id, index, &view));
+            self.bucket
+                .change_tables(|tables| tables.transactions.stage(txn_id, index, &view, location));
         }
     }
 
@@ -114,12 +139,12 @@ impl Entry<'_, '_> {
     }
 
     fn finish_piece(&mut self, txn_id: TransactionId) {
-        let last = self.command.view.piece();
+        let (last, location) = (self.command.view.piece(), self.logged_at(txn_id));
         let taken = self.bucket.change_tables(|it| it.transactions.take_piece(txn_id, last));
         if let Some((piece, is_committed)) = taken {
             self.values.work += KEY_WORK * piece.view().arg_count() as u64;
             if is_committed {
-                self.change_keys(&piece.view());
+                self.change_keys(&piece.view(), location);
             }
         }
     }
@@ -129,14 +154,25 @@ impl Entry<'_, '_> {
         if self.bucket.transactions().decided().contains_key(&txn_id) {
             return Verdict::Committed;
         }
+        let is_final =
+            self.bucket.transactions().prepared().get(&txn_id).is_some_and(Prepared::is_final);
+        if is_final && view.flags & (COMMIT | WITHDRAWS) == 0 && !planted(Bug::InquiryAbortsFinal) {
+            return Verdict::Prepared;
+        }
         let (is_staged, commits) =
             (self.bucket.transactions().is_staging(txn_id), view.flags & COMMIT != 0);
+        let location = self.logged_at(txn_id);
         let prepare = self.release(txn_id);
         let verdict = match (is_staged || prepare.is_some(), commits) {
             (true, true) => self.save_reply(),
-            // A commit is sent once, so no earlier one can be forgotten.
+            // It had only locks here, and its final prepare must not follow.
+            (true, false) if !self.bucket.has_slot(txn_id.decider) => {
+                self.raise_floor(txn_id);
+                Verdict::Aborted
+            }
+            // A coordinator sends its commit once, so no earlier one can be forgotten.
             (true, false) | (false, true) => Verdict::Aborted,
-            (false, false) if txn_id.number <= self.bucket.transactions().floor() => {
+            (false, false) if self.bucket.transactions().may_have_forgotten(txn_id) => {
                 Verdict::Forgotten
             }
             (false, false) if planted(Bug::LatePrepareAccepted) => Verdict::Aborted,
@@ -152,7 +188,7 @@ impl Entry<'_, '_> {
             }
         }
         if verdict == Verdict::Committed {
-            prepare.inspect(|prepare| self.change(&prepare.view()));
+            prepare.inspect(|prepare| self.change(&prepare.view(), location));
             let participants = decode_slots(view.arg(1)).expect("they were checked by parse");
             self.bucket.change_tables(|it| it.transactions.decide(txn_id, index, participants));
         }
@@ -178,21 +214,16 @@ impl Entry<'_, '_> {
         self.bucket.change_tables(|tables| tables.transactions.raise_floor(txn_id));
     }
 
-    fn forget(&mut self, txn_id: TransactionId) {
-        let may_be_asked = self.command.view.flags & UNACKNOWLEDGED != 0;
-        self.bucket.change_tables(|tables| {
-            if tables.transactions.forget(txn_id) && may_be_asked {
-                tables.transactions.raise_floor(txn_id);
-            }
-        });
-    }
-
     fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
         self.bucket.change_tables(|tables| tables.transactions.release(txn_id))
     }
 
-    fn change(&mut self, transaction: &CommandView<'_>) {
-        self.change_keys(transaction);
+    fn logged_at(&self, txn_id: TransactionId) -> Option<LogLocation> {
+        self.bucket.transactions().logged_at(txn_id, self.values.log_base)
+    }
+
+    fn change(&mut self, transaction: &CommandView<'_>, location: Option<LogLocation>) {
+        self.change_keys(transaction, location);
         self.bucket.sweep_some(self.command.clock, &mut self.values.events);
     }
 
@@ -213,8 +244,8 @@ impl Entry<'_, '_> {
 
     /// Makes the changes among the parts of a transaction. Its keys count as alive, although their
     /// time may have passed while they were locked; new times to live begin now, and
-    /// carried ones end when they were to.
-    fn change_keys(&mut self, transaction: &CommandView<'_>) {
+    /// carried ones end when they were to. `location` is that of its first part.
+    fn change_keys(&mut self, transaction: &CommandView<'_>, location: Option<LogLocation>) {
         let LogCommand { index: version, clock, .. } = self.command;
         let is_noted = has_early_notes(transaction) || self.apply_notes(transaction);
         // All at once: the new key of one rename may be the old key of another.
@@ -244,9 +275,14 @@ impl Entry<'_, '_> {
                     self.bucket.remove_in(slot, key)
                 }
                 (Op::Set, Some(expires_at)) => {
-                    let pair = Pair::of_string(key, part.arg(1));
-                    let checksum = coracle_crc::crc32c(part.bytes());
-                    self.bucket.insert_in(slot, Item { pair, version, expires_at, checksum })
+                    let first =
+                        || transaction.parts().next().map_or(0, |it| transaction.start_of(&it));
+                    let location = location.filter(|_| sets_long_value(&part));
+                    self.set(
+                        &part,
+                        location.map(|at| at.part(transaction.start_of(&part) - first())),
+                        expires_at,
+                    )
                 }
                 (Op::RenameInSlot, Some(expires_at)) => moved.and_then(|mut item| {
                     let pair = Pair::new(key, item.pair.take_value());
@@ -260,6 +296,29 @@ impl Entry<'_, '_> {
                 holds::forget_failures_if_empty(self.bucket, key);
             }
         }
+    }
+
+    /// Sets a string, which stays at the location of its part if it has one. Returns the item that
+    /// it replaces.
+    #[inline]
+    fn set(
+        &mut self,
+        part: &CommandView<'_>,
+        at: Option<LogLocation>,
+        expires_at: u64,
+    ) -> Option<Item> {
+        let (key, value) = (part.key(), part.arg(1));
+        let located = at.map(|location| Located { location, len: value.len() as u32, arg: 1 });
+        let pair = located
+            .map_or_else(|| Pair::of_string(key, value), |it| Pair::new(key, Value::Log(it)));
+        let (version, checksum) = (self.command.index, coracle_crc::crc32c(part.bytes()));
+        let old = self.bucket.insert_in(part.slot, Item { pair, version, expires_at, checksum });
+        if let Some((new, old)) = at.zip(old.as_ref().and_then(|it| it.value().located()))
+            && self.values.cache.peek(old.location).is_some()
+        {
+            self.values.cache.replace(old.location, new, &Payload::new(part.bytes(), checksum));
+        }
+        old
     }
 
     /// Repeats a coordinator's edits of a collection. Returns the item that it replaces.

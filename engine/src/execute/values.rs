@@ -1,16 +1,20 @@
 //! Access to the values in the log that are in memory: cached, just loaded, or in a recent entry.
 
-use coracle_raft::Raft;
+use coracle_raft::{Entry, EntryKind, LogIndex, Raft};
 
-use crate::command::encoding::{Op, op_of};
+use crate::command::encoding::{CommandView, Op, op_of};
 use crate::events::EventList;
 use crate::execute::lookups::KeyLookups;
 use crate::store::{Item, ValueRef};
+use crate::values::bytes::checksummed;
 use crate::values::cache::Cache;
 use crate::values::located::{Fetched, Located, Wanted};
 use crate::{Reply, Slice};
 
 pub(crate) const FOREIGN_SLOT: &str = "ERR the slot is not in this group";
+
+/// Entries before an outcome in which its prepare is looked for.
+const PREPARE_DISTANCE_MAX: usize = 1024;
 
 /// The places in memory where a value of the log may be.
 pub(crate) struct Values<'a> {
@@ -26,6 +30,8 @@ pub(crate) struct Values<'a> {
     pub(crate) work: u64,
     /// What the writes have done to keys. A caller that wants it puts in a list that records.
     pub(crate) events: EventList,
+    /// The log still has the entries after this one.
+    pub(crate) log_base: LogIndex,
     /// A command has met a limit, which tests allow no log entry.
     pub(crate) has_met_limit: bool,
 }
@@ -34,7 +40,8 @@ impl<'a> Values<'a> {
     #[inline]
     pub(crate) fn new(cache: &'a mut Cache, raft: Option<&'a Raft>, fetched: &'a Fetched) -> Self {
         let (lookups, events) = Default::default();
-        Self { cache, raft, fetched, lookups, work: 0, events, has_met_limit: false }
+        let log_base = LogIndex::new(u64::MAX);
+        Self { cache, raft, fetched, log_base, lookups, work: 0, events, has_met_limit: false }
     }
 
     /// As [`Values::new`] on a replica, whose recent entries count as a part of the cache.
@@ -56,11 +63,13 @@ impl<'a> Values<'a> {
     }
 
     /// The value of an item whose entry consensus still has. The entry of its version may be one
-    /// that changed only the expiry; then it is not found this way. No value is located in a
-    /// transaction.
+    /// that changed only the expiry; then it is not found this way.
     pub(super) fn recent(&self, item: &Item, located: &Located) -> Option<Slice> {
         let raft = self.raft.filter(|_| located.arg != Located::MOVED)?;
         let entry = raft.recent_entry(item.version)?;
+        if located.location.is_part() {
+            return in_transaction(raft, entry, item);
+        }
         let is_one = op_of(entry.payload.bytes()).is_some_and(Op::is_part);
         is_one.then(|| item.slice(&entry.payload)).flatten()
     }
@@ -99,6 +108,25 @@ impl<'a> Values<'a> {
             self.cache.remove(located.location);
         }
     }
+}
+
+/// The value of an item in the parts of the entry of its version, or of the prepare of that.
+#[inline(never)]
+fn in_transaction(raft: &Raft, entry: &Entry, item: &Item) -> Option<Slice> {
+    fn view_of(entry: &Entry) -> Option<CommandView<'_>> {
+        (entry.kind == EntryKind::Command).then(|| CommandView::of_stored(entry.payload.bytes()))
+    }
+    let mut view = view_of(entry)?;
+    if matches!(view.op, Op::Finish | Op::Decide) {
+        let indexes = (1..entry.index.get()).rev().take(PREPARE_DISTANCE_MAX).map(LogIndex::new);
+        let mut earlier = indexes.map_while(|it| raft.recent_entry(it)).filter_map(view_of);
+        view = earlier.find(|it| it.op == Op::Prepare && it.txn_id() == view.txn_id())?;
+    }
+    let len = item.value().len();
+    let mut parts = view.parts().filter(|it| it.bytes().len() > len);
+    parts.find_map(|it| {
+        it.keys().any(|key| key == item.key()).then(|| item.slice(&checksummed(it.bytes())))?
+    })
 }
 
 /// The reply of a write that would return a [`Value::Missing`].

@@ -20,6 +20,7 @@ use crate::execute::questions::{Question, Source};
 use crate::execute::script_calls::Running;
 use crate::execute::setting::Setting;
 use crate::execute::work_budget::{Allowance, WorkBudget};
+use crate::planted::{Bug, planted};
 use crate::store::Kind;
 
 /// Bytes of keys, strings and edits of a command that is not large, and of the collections that it
@@ -186,7 +187,7 @@ impl Workspace {
         self.pass.refusal.get_or_insert(error).clone()
     }
 
-    /// Makes the copy of a key. One that was not fetched is asked for, and taken to be missing.
+    /// Makes the copy of a key. One that was not fetched is asked for, and guessed.
     pub(super) fn touch(&mut self, key: &[u8], wanted: Need) {
         if self.copies.covers(key) {
             return;
@@ -197,7 +198,9 @@ impl Workspace {
                 self.copies.add(key, found);
             }
             None => {
-                self.copies.add(key, &Found::default());
+                let guess = self.pass.lookalikes.guess(key, &self.known);
+                self.pass.is_void |= guess.is_some() && !planted(Bug::LookalikeCounts);
+                self.copies.add(key, guess.unwrap_or(&Found::default()));
                 if !self.setting.is_blind {
                     self.ask(Question::Key(key.into(), wanted));
                 }

@@ -339,7 +339,8 @@ impl Group {
     /// Adds a new entry to the batch of the core.
     #[inline(always)]
     pub(crate) fn write_entry(&mut self, entry: Entry, batch: &mut OpenBatch<'_>) {
-        if entry.kind == EntryKind::Command
+        if batch.has_many_shards
+            && entry.kind == EntryKind::Command
             && is_one_of_several(entry.payload.bytes())
             && !self.is_sole_voter()
         {

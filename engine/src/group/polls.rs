@@ -101,11 +101,7 @@ impl HeldPolls {
         match (write.op, write.txn_id()) {
             (Op::Prepare | Op::Stage, _) => {}
             (Op::Finish, Some(txn_id)) if write.flags & COMMIT != 0 => {
-                let shares = store
-                    .buckets()
-                    .iter()
-                    .filter_map(|it| it.transactions().prepared().get(&txn_id));
-                shares.for_each(|it| self.note_steps(&it.command.view()));
+                store.prepares(txn_id).for_each(|it| self.note_steps(&it.command.view()));
             }
             _ => self.note_steps(write),
         }

@@ -134,6 +134,8 @@ pub(crate) struct OpenBatch<'a> {
     pub(crate) newest_segment: u64,
     /// The number of the next checkpoint to begin.
     pub(crate) next_checkpoint: u64,
+    /// The core may have several participants of one transaction.
+    pub(crate) has_many_shards: bool,
     /// The groups whose consensus waits for it.
     pub(crate) groups: Vec<GroupId>,
 }

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use coracle_raft::{GroupId, LogLocation, LogPosition, Payload, Record};
+use coracle_raft::{GroupId, LogLocation, LogPosition, Record};
 
 use crate::command::encoding::CommandView;
 use crate::snapshot::pieces::Piece;
@@ -79,12 +79,8 @@ pub struct StoredAt {
 impl StoredAt {
     /// Whether the record holds the value of this key in the version that the index says.
     pub fn matches(&self, group: GroupId, key: &[u8], record: &Record) -> bool {
-        let payload: &Payload = match record {
-            Record::Entry { group: of, entry } if *of == group => &entry.payload,
-            Record::Value { group: of, payload } if *of == group => payload,
-            _ => return false,
-        };
-        self.located.slice(key, self.checksum, payload).is_some()
+        let payload = self.located.payload_in(record, |of| of == group);
+        payload.and_then(|it| self.located.slice(key, self.checksum, it)).is_some()
     }
 }
 

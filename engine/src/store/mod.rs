@@ -8,6 +8,7 @@
 mod absences;
 pub(crate) mod backlog;
 mod bucket;
+mod bucket_set;
 mod bucket_slots;
 pub(crate) mod chunked_vec;
 mod clock;
@@ -39,6 +40,7 @@ use ahash::RandomState;
 use coracle_raft::{GroupId, LogIndex};
 
 pub(crate) use self::bucket::Bucket;
+use self::bucket_set::BucketSet;
 pub(crate) use self::clock::{LOG_TIME, LogClock};
 pub(crate) use self::collection::{Collection, Editor, Garbage, Kind};
 pub(crate) use self::deferred_drop::DropQueue;
@@ -63,8 +65,9 @@ use self::table::SlotTable;
 pub(crate) use self::table::{Walk, position};
 pub(crate) use self::tables::Tables;
 pub(crate) use self::totals::{SHORT_BYTES, Totals};
-pub(crate) use self::transactions::{Lock, Prepared};
+pub(crate) use self::transactions::{Lock, LockedKey, Prepared};
 pub(crate) use self::views::{Part, VIEW_PART_KEYS, ViewId};
+use crate::command::transaction_id::TransactionId;
 use crate::events::EventList;
 use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
@@ -81,6 +84,8 @@ pub(crate) struct Store {
     clock: LogClock,
     /// Sums over the buckets.
     totals: Totals,
+    /// The indexes of the buckets with prepared or staged transactions.
+    locked: BucketSet,
     /// What the buckets have let go of since [`Store::hand_over_garbage`].
     garbage: Garbage,
     /// See [`Store::keep_finished`].
@@ -105,6 +110,10 @@ impl Store {
         let mut totals = Totals::default();
         buckets.iter().for_each(|it| totals.exchange(&Totals::default(), it.totals()));
         let (garbage, has_finished, told_times) = Default::default();
+        let mut locked = BucketSet::new(buckets.len());
+        (0..buckets.len())
+            .filter(|&at| buckets[at].totals().prepared > 0)
+            .for_each(|at| locked.toggle(at));
         Self {
             buckets,
             bucket_count,
@@ -112,6 +121,7 @@ impl Store {
             indexes,
             clock,
             totals,
+            locked,
             garbage,
             has_finished,
             told_times,
@@ -180,11 +190,14 @@ impl Store {
     #[inline(always)]
     pub(crate) fn change<R>(&mut self, bucket_index: usize, f: impl FnOnce(&mut Bucket) -> R) -> R {
         let bucket = &mut self.buckets[bucket_index];
-        let expired = bucket.totals().expired;
+        let Totals { expired, prepared, .. } = *bucket.totals();
         self.totals.combine(bucket.totals(), usize::wrapping_sub);
         let result = f(bucket);
         self.totals.combine(bucket.totals(), usize::wrapping_add);
         self.totals.expired += bucket.totals().expired.saturating_sub(expired);
+        if bucket.totals().prepared != prepared && bucket.totals().prepared.min(prepared) == 0 {
+            self.locked.toggle(bucket_index);
+        }
         if !bucket.garbage.is_empty() {
             self.garbage.append(&mut bucket.garbage);
         }
@@ -206,6 +219,18 @@ impl Store {
         if !self.garbage.is_empty() {
             drops.defer_garbage(&mut self.garbage);
         }
+    }
+
+    /// The indexes of the buckets with locks, in ascending order.
+    pub(crate) fn locked_buckets(&self) -> impl Iterator<Item = usize> {
+        self.locked.iter()
+    }
+
+    /// The shares of a prepared transaction.
+    pub(crate) fn prepares(&self, txn_id: TransactionId) -> impl Iterator<Item = &Prepared> {
+        self.locked
+            .iter()
+            .filter_map(move |at| self.buckets[at].transactions().prepared().get(&txn_id))
     }
 
     pub(crate) fn buckets(&self) -> &[Bucket] {

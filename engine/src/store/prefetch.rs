@@ -120,9 +120,7 @@ fn look_for_transactions(commands: &[(&Store, &Command)]) {
         } else if command.op() == Op::Finish
             && let Some(txn_id) = command.view().txn_id()
         {
-            let kept =
-                store.buckets().iter().filter_map(|it| it.transactions().prepared().get(&txn_id));
-            for prepare in kept {
+            for prepare in store.prepares(txn_id) {
                 prefetch_line(prepare.command.payload().bytes().as_ptr());
                 prepares.push((store, &prepare.command));
             }

@@ -1,12 +1,13 @@
 //! The two-phase commit state of one bucket: prepared transactions, their locks, and the commits
-//! that it decided.
+//! that it has decided or witnessed.
 //!
 //! Aborts leave no record: what is neither prepared nor committed counts as aborted (Mohan et al.
 //! 1986, presumed abort). One number keeps that true, see [`Transactions::floor`].
 
 use std::collections::BTreeMap;
 
-use coracle_raft::LogIndex;
+use coracle_raft::{LogIndex, LogLocation};
+use smallvec::SmallVec;
 
 use crate::SlotId;
 use crate::command::Command;
@@ -15,6 +16,7 @@ use crate::command::transaction_id::{
     TRANSACTION_ID_BYTES, TransactionId, decode_slots, encode_slots,
 };
 use crate::command::two_phase::WAITS;
+use crate::planted::{Bug, planted};
 use crate::sorted::SortedMap;
 use crate::store::digest::item_digest;
 use crate::store::hash::stable_hash;
@@ -26,6 +28,9 @@ use crate::values::bytes::{checksummed, take_u64};
 const RECORD_BYTES: usize = 128;
 /// What a lock costs, about.
 const LOCK_BYTES: usize = 128;
+
+/// The name of a key with a lock. Most need no allocation.
+pub(crate) type LockedKey = SmallVec<[u8; 32]>;
 
 /// The lock of a prepared or staged transaction on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +61,11 @@ pub(crate) struct Prepared {
 }
 
 impl Prepared {
+    /// Whether this bucket is the witness of a final prepare.
+    pub(crate) fn is_final(&self) -> bool {
+        self.command.view().is_final_prepare()
+    }
+
     /// Locks take about as much as the parts that name them.
     fn bytes(&self) -> usize {
         RECORD_BYTES + 2 * self.command.payload().len()
@@ -82,15 +92,21 @@ pub(crate) struct Transactions {
     prepared: SortedMap<TransactionId, Prepared>,
     staged: SortedMap<TransactionId, Staged>,
     /// Follows from those two.
-    locks: BTreeMap<Box<[u8]>, Lock>,
+    locks: BTreeMap<LockedKey, Lock>,
+    /// The entry and the first part of each prepare or piece with long values, by the number that
+    /// its locks have. It is not stored: values from a checkpoint stay in memory.
+    logged: BTreeMap<(TransactionId, u32), (LogIndex, LogLocation)>,
     decided: BTreeMap<TransactionId, Decided>,
     floor: u64,
+    /// See [`Self::may_have_forgotten`]. It is not stored, and begins at the floor.
+    forgotten: u64,
     bytes: usize,
 }
 
 impl Transactions {
     pub(crate) fn lock(&self, key: &[u8]) -> Option<Lock> {
-        self.locks.get(key).copied()
+        // An emptied tree keeps its node for the next lock, and a search would load that.
+        if self.locks.is_empty() { None } else { self.locks.get(key).copied() }
     }
 
     pub(crate) fn locks(&self) -> impl Iterator<Item = (&[u8], Lock)> {
@@ -106,13 +122,19 @@ impl Transactions {
     }
 
     /// Transaction ids up to this number may have had an outcome here that left no record. They are
-    /// not prepared any more, and a coordinator cannot conclude that they were aborted.
+    /// not prepared any more.
     pub(crate) const fn floor(&self) -> u64 {
         self.floor
     }
 
     pub(crate) fn raise_floor(&mut self, txn_id: TransactionId) {
         self.floor = self.floor.max(txn_id.number);
+    }
+
+    /// Whether the transaction may have been committed without its coordinator knowing, although
+    /// there is no record of it.
+    pub(crate) const fn may_have_forgotten(&self, txn_id: TransactionId) -> bool {
+        txn_id.number <= self.forgotten
     }
 
     /// Bytes of memory, without staged transactions.
@@ -137,23 +159,37 @@ impl Transactions {
     pub(crate) fn prepare(&mut self, txn_id: TransactionId, index: LogIndex, command: Command) {
         self.release(txn_id);
         let lock = Lock::of(txn_id, index, &command.view());
-        self.locks.extend(command.view().keys().map(|key| (key.into(), lock)));
+        for key in command.view().keys() {
+            self.locks.insert(key.into(), lock);
+        }
         let prepared = Prepared { index, command };
         self.bytes += prepared.bytes();
         self.prepared.insert(txn_id, prepared);
     }
 
+    /// Notes where the parts of a prepare are in the log.
+    pub(crate) fn note_logged(&mut self, txn_id: TransactionId, at: (LogIndex, LogLocation)) {
+        self.logged.insert((txn_id, 0), at);
+    }
+
+    /// That place for the prepare of a transaction or its first piece, unless the log may have
+    /// given it up. It has the entries after `base`.
+    pub(crate) fn logged_at(&self, txn_id: TransactionId, base: LogIndex) -> Option<LogLocation> {
+        if self.logged.is_empty() {
+            return None;
+        }
+        let piece = self.staged.get(&txn_id).and_then(|it| it.numbers().next()).unwrap_or(0);
+        let &(index, location) = self.logged.get(&(txn_id, piece))?;
+        (index > base || planted(Bug::PrepareOutlivesLog)).then_some(location)
+    }
+
     /// Unlocks the keys of a transaction. Returns its prepare, if it had one here.
     pub(crate) fn release(&mut self, txn_id: TransactionId) -> Option<Command> {
         let prepared = self.prepared.remove(&txn_id)?;
+        self.logged.remove(&(txn_id, 0));
         self.bytes -= prepared.bytes();
-        if self.prepared.is_empty() && self.staged.is_empty() {
-            // An emptied tree would keep a node, which every look for a lock must load.
-            (self.prepared, self.locks) = Default::default();
-        } else {
-            for key in prepared.command.view().keys() {
-                self.locks.remove(key);
-            }
+        for key in prepared.command.view().keys() {
+            self.locks.remove(key);
         }
         Some(prepared.command)
     }
@@ -164,15 +200,20 @@ impl Transactions {
         index: LogIndex,
         participants: Vec<SlotId>,
     ) {
-        self.forget(txn_id);
+        self.forget(txn_id, false);
         let decided = Decided { index, participants };
         self.bytes += decided.bytes();
         self.decided.insert(txn_id, decided);
     }
 
-    /// Drops a decision. Returns whether it was there.
-    pub(crate) fn forget(&mut self, txn_id: TransactionId) -> bool {
-        self.decided.remove(&txn_id).inspect(|decided| self.bytes -= decided.bytes()).is_some()
+    /// Drops a decision, which its coordinator `may_lack`.
+    pub(crate) fn forget(&mut self, txn_id: TransactionId, may_lack: bool) {
+        let Some(decided) = self.decided.remove(&txn_id) else { return };
+        self.bytes -= decided.bytes();
+        if may_lack {
+            self.raise_floor(txn_id);
+            self.forgotten = self.forgotten.max(txn_id.number);
+        }
     }
 
     pub(super) const fn is_unused(&self) -> bool {
@@ -210,7 +251,8 @@ impl Transactions {
 
     /// Decodes the format of [`Self::encode`] from the front of untrusted bytes.
     pub(super) fn decode(bytes: &mut &[u8]) -> Option<Self> {
-        let mut table = Self { floor: take_u64(bytes)?, ..Self::default() };
+        let floor = take_u64(bytes)?;
+        let mut table = Self { floor, forgotten: floor, ..Self::default() };
         let (prepared, decided) = (take_u64(bytes)?, take_u64(bytes)?);
         for _ in 0..prepared {
             let (txn_id, index, content) = record(bytes)?;
@@ -253,10 +295,12 @@ impl Transactions {
         txn_id: TransactionId,
         index: LogIndex,
         entry: &CommandView<'_>,
+        location: Option<LogLocation>,
     ) {
         let staged = self.staged.get_or_insert_with(txn_id, || Staged::new(index));
         if staged.outcome.is_none() && staged.add(entry) {
             lock_piece(&mut self.locks, Lock::of(txn_id, staged.index, entry), entry);
+            self.logged.extend(location.map(|at| ((txn_id, entry.piece()), (index, at))));
         }
     }
 
@@ -276,6 +320,7 @@ impl Transactions {
             self.staged.remove(&txn_id);
         }
         let (view, number) = (piece.view(), piece.view().piece());
+        self.logged.remove(&(txn_id, number));
         for key in view.keys() {
             // Most keys have one piece, so one search does.
             let removed = self.locks.remove_entry(key);
@@ -307,7 +352,7 @@ impl Transactions {
     }
 }
 
-fn lock_piece(locks: &mut BTreeMap<Box<[u8]>, Lock>, lock: Lock, piece: &CommandView<'_>) {
+fn lock_piece(locks: &mut BTreeMap<LockedKey, Lock>, lock: Lock, piece: &CommandView<'_>) {
     for key in piece.keys() {
         let old = locks.entry(key.into()).or_insert(lock);
         // Pieces may arrive in another order.

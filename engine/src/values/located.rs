@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coracle_raft::{GroupId, LogIndex, LogLocation, Payload};
+use coracle_raft::{EntryKind, GroupId, LogIndex, LogLocation, Payload, Record};
 
 use crate::command::encoding::CommandView;
 use crate::planted::{Bug, planted};
@@ -12,7 +12,8 @@ use crate::{BucketId, Slice};
 /// The location of a value in a record of the core's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Located {
-    /// The record; [`LogLocation::NOWHERE`] if it could not be read and nobody else had the value.
+    /// The record, or the command in it if that is a part of a transaction;
+    /// [`LogLocation::NOWHERE`] if it could not be read and nobody else had the value.
     pub(crate) location: LogLocation,
     /// Length of the value.
     pub(crate) len: u32,
@@ -49,6 +50,21 @@ impl Located {
         let is_version = found == checksum || planted(Bug::ValueVersionUnchecked);
         let fits = is_version && end <= bytes.len() && end - start == self.len as usize;
         fits.then(|| Slice::new(payload.clone(), start, end))
+    }
+
+    /// What was read at its location, if that can hold a value of a group that `is_own`. A part
+    /// does not tell its group, but its checksum covers its key.
+    pub(crate) fn payload_in<'a>(
+        &self,
+        record: &'a Record,
+        is_own: impl FnOnce(GroupId) -> bool,
+    ) -> Option<&'a Payload> {
+        let payload = match record {
+            Record::Entry { entry, .. } if entry.kind == EntryKind::Command => &entry.payload,
+            Record::Value { payload, .. } => payload,
+            _ => return None,
+        };
+        (self.location.is_part() || is_own(record.group())).then_some(payload)
     }
 
     /// A lower bound on the length of the record's payload; exact in most cases.

@@ -37,10 +37,12 @@ pub(super) fn cut_around(
     let marks = round(cluster, &cut.marks(pause_ms));
     between(cluster);
     let seals = round(cluster, &cut.seals(&marks));
-    cut.views(&marks, &seals).map_err(|(lost, ends)| {
+    let mut views = cut.views(&marks, &seals).map_err(|(lost, ends)| {
         round(cluster, &ends);
         lost
-    })
+    })?;
+    let answers = round(cluster, &Cut::questions(&views));
+    Cut::settle(&mut views, &answers).map(|()| views)
 }
 
 fn cut(cluster: &mut Cluster) -> Vec<ViewHead> {

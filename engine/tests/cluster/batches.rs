@@ -117,13 +117,17 @@ pub(super) fn crossed_lock_sets_and_a_flush_do_not_deadlock() {
 
 fn cross_lock_sets_and_flush(seed: u64) {
     let mut cluster = cluster_of(3, seed);
-    let alone = |node, key| (node, format!("INCR {key}"), vec![key]);
-    let mut load = Load::new([alone(1, A), alone(3, A), alone(2, B), alone(3, B)]);
+    // These keys are in the last shard, so the rivals conflict only on `A` and on `B`.
+    let own = ["{a}1", "{a}2", "{a}3", "{a}4"];
+    let rival = |node, key, own| (node, format!("INCR {key};INCR {own}"), vec![key, own]);
+    let rivals = [(1, A), (3, A), (2, B), (3, B)].into_iter().zip(own);
+    let mut load = Load::new(rivals.map(|((node, key), own)| rival(node, key, own)));
     load.run(&mut cluster, 100);
     load.finish(&mut cluster);
     let body = format!("INCR {A};INCR {B}");
-    let both = [begin(&mut cluster, 1, &body, &[A]), begin(&mut cluster, 2, &body, &[B])];
-    cluster.run(8);
+    let both = [(1, [A, own[0]]), (2, [B, own[2]])]
+        .map(|(node, keys)| begin(&mut cluster, node, &body, &keys));
+    cluster.run(2 + seed % 8);
     let flush = command(&cluster, "FLUSHALL");
     let all = [both[0], both[1], submit(&mut cluster, 3, flush)];
     assert!(

@@ -56,6 +56,15 @@ pub(super) fn multi(cluster: &Cluster, watched: &[Watched], lines: &[String]) ->
     transaction(watched, &commands, cluster.wall())
 }
 
+/// The first transaction of a new session. It needs a decision.
+pub(super) fn multi_once(cluster: &mut Cluster, lines: &[String]) -> Command {
+    let Reply::Integer(client) = cluster.call(addr(1, 0), "KV.SESSION") else { panic!("no id") };
+    let (client, limits) = (client.cast_unsigned(), SessionLimits::default());
+    let commands: Vec<_> = lines.iter().map(|line| command(cluster, line)).collect();
+    let tag = SessionTag { client, number: 1, acknowledged: 0, limits };
+    transaction_once(&[], &commands, cluster.wall(), tag)
+}
+
 pub(super) fn submit(cluster: &mut Cluster, node: u32, command: Command) -> Token {
     cluster.submit_all(addr(node, 0), Via::Plain, ReadMode::Leader, None, vec![command])[0]
 }

@@ -146,7 +146,9 @@ pub(super) fn two_logs_keep_whole_transactions_and_a_prefix_of_each_pipeline() {
     for (core, step) in (0..16).flat_map(|step| [(0, step), (1, step)]) {
         call(&mut cluster, 1, "MSET b 0 c 0 {b}first 0 {c}second 0");
         cluster.run(A_WHILE);
-        let lines = ["SET {b}first 1", "SET {c}second 1"].map(String::from);
+        // A long value keeps the pipeline from becoming a transaction.
+        let first = format!("SET {{b}}first {}", "1".repeat(70_000));
+        let lines = [first, "SET {c}second 1".to_owned()];
         Connection::open(&mut cluster, 1).send(&mut cluster, &lines);
         send(&mut cluster, "MSET b 1 c 1");
         cluster.run(step);
@@ -156,6 +158,15 @@ pub(super) fn two_logs_keep_whole_transactions_and_a_prefix_of_each_pipeline() {
         assert_eq!(call(&mut cluster, 1, "GET b"), call(&mut cluster, 1, "GET c"), "torn");
         assert_ne!(call(&mut cluster, 1, "MGET {b}first {c}second"), "[$0 $1]", "no prefix");
     }
+}
+
+/// A script that may write gets the key at once, and has to verify it if it does not write.
+#[test]
+pub(super) fn no_reply_shows_an_unsynced_key_of_a_sibling() {
+    let mut cluster = sole(2);
+    cluster.freeze_log(addr(1, 1), true);
+    early_reply(&mut cluster, "INCR c");
+    assert_eq!(early_reply(&mut cluster, "EVAL GET c"), None, "unsynced");
 }
 
 #[test]

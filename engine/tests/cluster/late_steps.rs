@@ -52,7 +52,7 @@ pub(super) fn a_decision_waits_for_its_participants() {
     let mut cluster = cluster();
     assert_ne!(leader_of(&cluster, A), leader_of(&cluster, B));
     stall(&mut cluster, 4, &[format!("INCR {A}"), format!("INCR {B}")], 3);
-    cluster.cut(4, leader_of(&cluster, B));
+    cluster.mute(4, leader_of(&cluster, B));
     cluster.pause(4, false);
     assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $1]", "half of it");
 }

@@ -5,7 +5,8 @@ use coracle_engine::testing::show;
 use coracle_engine::{SlotId, Token};
 
 use crate::cross_shard::{
-    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, shard_of, submit, total,
+    A, B, C, assert_nothing_is_left, call, cluster_of, command, multi, multi_once, shard_of,
+    submit, total,
 };
 
 /// Nodes 4 and 5 hold nothing, so each can stand still with its transaction alone.
@@ -20,8 +21,11 @@ pub(super) fn cluster() -> Cluster {
 }
 
 /// A node begins a transaction on two shards, and stands still once so many entries are proposed.
+/// With three it is in a session: the bucket of its first key has decided, and the other shard does
+/// not hear of that.
 pub(super) fn stall(cluster: &mut Cluster, node: u32, lines: &[String], entries: u64) {
-    let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
+    let all = if entries == 3 { multi_once(cluster, lines) } else { multi(cluster, &[], lines) };
+    let before = total(cluster, |it| it.proposals);
     submit(cluster, node, all);
     assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));
     cluster.pause(node, true);

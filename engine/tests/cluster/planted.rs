@@ -268,9 +268,30 @@ fn an_old_read_finds_its_planted_bug() {
 }
 
 #[test]
-fn hot_counters_find_planted_bugs() {
-    use crate::connection_order::hot_counters_through_all_nodes_take_turns;
-    check(&[(Bug::TurnstileSkipped, hot_counters_through_all_nodes_take_turns, "conflicts")]);
+fn commits_in_one_round_find_planted_bugs() {
+    use crate::one_round::*;
+    use crate::{eager_commits, logged_once, script_waits};
+    let crossed = of_two_crossed_transactions_the_younger_waits;
+    let withdrawn = a_backup_lacks_a_transaction_that_is_withdrawn_after_its_cut;
+    let outlives = logged_once::a_prepare_that_outlives_its_segment_keeps_its_values;
+    let tentative = eager_commits::no_reply_shows_an_unsynced_key_of_a_sibling;
+    let similar = script_waits::a_script_asks_for_all_keys_with_similar_names_at_once;
+    check(&[
+        (Bug::InquiryAbortsFinal, a_commit_outlives_its_coordinator as fn(), "lost"),
+        (Bug::WitnessForgetsCommit, a_commit_outlives_its_coordinator, "lost"),
+        (Bug::DecisionForgottenEarly, a_commit_outlives_its_coordinator, "lost"),
+        (Bug::FirstWitnessCommits, a_missing_prepare_aborts_all, "half"),
+        (Bug::WitnessTakesLatePrepare, a_prepare_behind_an_inquiry_does_not_count, "lost"),
+        (Bug::LateVoteSaysYes, a_prepare_behind_an_inquiry_does_not_count, "lost"),
+        (Bug::MissingVoteAborts, a_coordinator_without_a_vote_learns_of_the_commit, "twice"),
+        (Bug::BackupSkipsUndecided, a_backup_has_a_commit_that_no_shard_knows, "lost"),
+        (Bug::BackupTrustsPrepares, withdrawn, "withdrawn"),
+        (Bug::OlderPrepareWaits, crossed, "slow"),
+        (Bug::YoungerPrepareRefused, crossed, ""),
+        (Bug::PrepareOutlivesLog, outlives, "unreadable"),
+        (Bug::TentativeFetchTrusted, tentative, "unsynced"),
+        (Bug::LookalikeCounts, similar, "made up"),
+    ]);
 }
 
 #[test]

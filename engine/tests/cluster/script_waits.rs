@@ -240,3 +240,19 @@ fn a_script_sees_no_plain_write_from_its_future_nor_the_wrong_clock_of_its_node(
     assert_eq!(show(&all[all.len() - 1]), "$late");
     assert!((written_ms..=cluster.wall().0).contains(&(micros(&all[0]) / 1000)));
 }
+
+/// It fails on the first key that it takes for missing. The last is missing indeed.
+#[test]
+pub(super) fn a_script_asks_for_all_keys_with_similar_names_at_once() {
+    let mut cluster = cluster_with(usual);
+    call(&mut cluster, 1, &format!("MSET {}", words(100, |n| format!("s:{n} {n}"))));
+    assert_nothing_is_left(&mut cluster);
+    let before = total(&cluster, |it| it.scripts_on_core);
+    let reads = Vec::from_iter((0..100).map(|n| format!("GET s:{n};NEED"))).join(";");
+    assert_eq!(
+        script(&mut cluster, 4, &reads, &[]),
+        format!("[{}]", words(100, |n| format!("${n}")))
+    );
+    assert_eq!(total(&cluster, |it| it.scripts_on_core), before + 3);
+    assert_eq!(script(&mut cluster, 4, "GET s:7;NEED;GET s:none", &[]), "[$7 _]", "made up");
+}

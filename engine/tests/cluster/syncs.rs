@@ -85,6 +85,36 @@ fn on_one_node_all_commands_take_one_write_of_the_log() {
 }
 
 #[test]
+fn with_two_cores_work_over_both_logs_takes_one_sync() {
+    for nodes in [1, 3] {
+        let (disk_steps, net_steps, tick_steps) = (SLOW..=SLOW, 1..=1, 5 * SLOW);
+        let mut cluster = Cluster::new(ClusterOptions {
+            nodes,
+            cores: 2,
+            is_whole: true,
+            disk_steps,
+            net_steps,
+            tick_steps,
+            ..Default::default()
+        });
+        cluster.use_group_commit(Duration::from_micros(100));
+        cluster.configuration();
+        let connection = Connection::open(&mut cluster, 1);
+        let pair = ["INCR b", "INCR c"].map(String::from);
+        type Load<'a> = &'a dyn Fn(&mut Cluster) -> Vec<Token>;
+        let loads: [(&str, Load<'_>); 3] = [
+            ("pipeline", &|it| connection.send(it, &pair)),
+            ("transaction", &|it| vec![submit(it, 1, multi(it, &[], &pair))]),
+            ("script", &|it| vec![submit(it, 1, eval(it, "INCR b;RPUSH a x", &["b", "a"], false))]),
+        ];
+        for (name, load) in loads {
+            let time = tenths(&mut cluster, load);
+            assert!((10..=11).contains(&time), "{name} on {nodes} nodes: {time}");
+        }
+    }
+}
+
+#[test]
 fn on_three_nodes_a_pop_shares_the_sync_of_its_push() {
     let mut cluster = cluster(3, SLOW, 1);
     type Push = fn(&Cluster) -> Command;
@@ -114,19 +144,19 @@ fn a_producer_and_the_worker_that_it_has_woken_share_their_next_sync() {
         })
     };
     assert_eq!(time(&[2, 5]), 10);
-    assert_eq!(time(&[2]), 12, "it waits a quarter of a sync for the other");
-    assert_eq!(time(&[SLOW / 4]), 10, "that time counts from the last write");
+    assert_eq!(time(&[2]), 11, "it waits 2 ms for the other");
+    assert_eq!(time(&[SLOW / 5]), 10, "that time counts from the last write");
 }
 
 #[test]
-fn on_three_nodes_each_transaction_of_a_series_takes_two_syncs() {
+fn on_three_nodes_each_transaction_of_a_series_takes_one_sync() {
     let mut cluster = cluster(3, SLOW, 1);
     // Too long to be sent, so it is read on the follower.
     let long = format!("RPUSH {} {}", key(&cluster, 2, 0), "x".repeat(20_000));
     for line in ["EXISTS nothing", &long] {
         call(&mut cluster, 1, line);
-        // A quarter of a sync is for the prepares to gather.
-        assert_eq!(tenths(&mut cluster, |it| vec![submit(it, 1, script(it))]), 23);
+        // A fifth of a sync is for the prepares to gather.
+        assert_eq!(tenths(&mut cluster, |it| vec![submit(it, 1, script(it))]), 12);
     }
     assert_eq!(total(&cluster, |it| it.transaction_conflicts), 0);
 }
@@ -140,14 +170,14 @@ fn a_client_that_follows_a_stream_costs_its_transactions_no_sync() {
         readers.push(submit(it, 1, command(it, &format!("XREAD BLOCK 0 STREAMS {stream} 0"))));
         vec![submit(it, 1, eval(it, &body, &[&counter, &stream], false))]
     });
-    assert_eq!(time, 23);
+    assert_eq!(time, 12);
     assert!(replies(&mut cluster, readers).iter().all(|it| it.starts_with("Map")));
 }
 
-/// Round trips: prepare and decision take one each where this node leads, and otherwise two. Keys
-/// that are led elsewhere take another to be read.
+/// A prepare takes one where this node leads, and otherwise two. Keys that are led elsewhere take
+/// another to be read.
 #[test]
-fn a_transaction_is_decided_by_a_shard_that_its_node_leads() {
+fn a_transaction_takes_at_most_three_round_trips() {
     let mut cluster = cluster(3, 1, SLOW / 2);
     let mut round_trips = |shards| {
         let begin = |it: &mut Cluster| {
@@ -156,7 +186,7 @@ fn a_transaction_is_decided_by_a_shard_that_its_node_leads() {
         };
         tenths(&mut cluster, begin) / 10
     };
-    assert_eq!([[0, 3], [1, 3], [1, 2]].map(&mut round_trips), [2, 4, 5]);
+    assert_eq!([[0, 3], [1, 3], [1, 2]].map(&mut round_trips), [1, 3, 3]);
 }
 
 #[test]

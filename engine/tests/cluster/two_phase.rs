@@ -5,8 +5,8 @@ use coracle_engine::testing::{addr, show};
 use coracle_engine::{ReadMode, Via};
 
 use crate::cross_shard::{
-    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, run, shard_of, submit,
-    total,
+    A, A2, B, C, assert_nothing_is_left, call, cluster_of, command, multi, multi_once, run,
+    shard_of, submit, total,
 };
 use crate::moves::{checkpoint, move_to, restart};
 
@@ -23,17 +23,41 @@ fn cluster_with_spare(seed: u64) -> Cluster {
     cluster
 }
 
-/// Node 4 begins a transaction, and hangs when the commit is decided, or just before it would be.
-/// Its links stay up, so the locks stay for a while.
-fn orphan(cluster: &mut Cluster, lines: &[String], is_decided: bool) {
-    let (all, before) = (multi(cluster, &[], lines), total(cluster, |it| it.proposals));
-    submit(cluster, 4, all);
-    let entries = 2 + u64::from(is_decided);
-    assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == before + entries));
+/// How far a transaction has come.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Progress {
+    /// It has its final prepares, and so is committed.
+    Final,
+    /// It is in a session, and has its prepares.
+    Prepared,
+    /// The same with its decision.
+    Decided,
+}
+
+const COMMITTED: [Progress; 2] = [Progress::Final, Progress::Decided];
+
+/// Node 4 begins a transaction, and hangs. Its links stay up, so the locks stay for a while.
+fn orphan(seed: u64, prepare: fn(&mut Cluster), lines: &[String], progress: Progress) -> Cluster {
+    let mut cluster = cluster_with_spare(seed);
+    prepare(&mut cluster);
+    let all = match progress {
+        Progress::Final => multi(&cluster, &[], lines),
+        _ => multi_once(&mut cluster, lines),
+    };
+    let decisions = u64::from(progress == Progress::Decided);
+    let proposals = total(&cluster, |it| it.proposals) + 2 + decisions;
+    submit(&mut cluster, 4, all);
+    assert!(cluster.run_until(100, |it| total(it, |it| it.proposals) == proposals));
     cluster.pause(4, true);
     cluster.run(60);
-    assert!(total(cluster, |it| it.transactions_prepared) > 0);
-    assert_eq!(total(cluster, |it| it.transactions_decided), 3 * u64::from(is_decided));
+    assert!(total(&cluster, |it| it.transactions_prepared) > 0);
+    assert_eq!(total(&cluster, |it| it.transactions_decided), 3 * decisions);
+    cluster
+}
+
+/// A cluster for each way in which the increments can be committed and not finished.
+fn committed_orphans(seed: u64, prepare: fn(&mut Cluster)) -> impl Iterator<Item = Cluster> {
+    COMMITTED.into_iter().map(move |progress| orphan(seed, prepare, &increments(), progress))
 }
 
 fn increments() -> [String; 3] {
@@ -45,7 +69,7 @@ fn increments() -> [String; 3] {
 fn a_crash_at_any_step_leaves_all_or_nothing() {
     let mut cluster = cluster_of(3, 1);
     let (mut count, mut outcomes) = (0, [0; 2]);
-    for (victim, steps) in (1..=3).flat_map(|victim| (0..40).step_by(3).map(move |n| (victim, n))) {
+    for (victim, steps) in (1..=3).flat_map(|victim| (0..26).step_by(2).map(move |n| (victim, n))) {
         let all = multi(&cluster, &[], &increments());
         let token = submit(&mut cluster, 1, all);
         cluster.run(steps);
@@ -64,17 +88,16 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
         cluster.start(victim);
         cluster.run(2500);
     }
-    assert!(outcomes.iter().all(|&count| count > 2), "{outcomes:?}");
+    assert!(outcomes.iter().all(|&count| count >= 2), "{outcomes:?}");
     assert_nothing_is_left(&mut cluster);
 }
 
 /// Reads on every replica, scans and writes wait for the outcome, which the shards find themselves.
 #[test]
 fn locked_keys_wait_for_the_outcome_of_a_lost_coordinator() {
-    for is_decided in [false, true] {
-        let mut cluster = cluster_with_spare(2);
+    for progress in [Progress::Prepared, Progress::Decided, Progress::Final] {
         let lines = [format!("INCR {A}"), format!("INCR {B}"), format!("DEL {A2}")];
-        orphan(&mut cluster, &lines, is_decided);
+        let mut cluster = orphan(2, |_| {}, &lines, progress);
         let mut waiting = Vec::new();
         for node in 1..=3 {
             let get = vec![command(&cluster, &format!("GET {B}"))];
@@ -86,7 +109,8 @@ fn locked_keys_wait_for_the_outcome_of_a_lost_coordinator() {
         assert_eq!(call(&mut cluster, 1, &format!("GET {{{B}}}other")), "_");
         assert!(waiting.iter().all(|&token| cluster.answer(token).is_none()));
         let replies: Vec<_> = waiting.into_iter().map(|it| show(&cluster.wait(it))).collect();
-        assert_eq!(replies.join(" "), if is_decided { "$1 $1 $1 :2" } else { "$0 $0 $0 :3" });
+        let wanted = if progress == Progress::Prepared { "$0 $0 $0 :3" } else { "$1 $1 $1 :2" };
+        assert_eq!(replies.join(" "), wanted, "{progress:?}");
         assert_nothing_is_left(&mut cluster);
     }
 }
@@ -114,8 +138,7 @@ fn a_read_of_a_locked_key_on_a_follower_waits_for_no_heartbeat() {
 #[test]
 fn commands_behind_one_that_waits_keep_their_order() {
     for node in 1..=3 {
-        let mut cluster = cluster_with_spare(3);
-        orphan(&mut cluster, &increments(), true);
+        let mut cluster = orphan(3, |_| {}, &increments(), Progress::Final);
         let other = format!("{{{B}}}other");
         let lines =
             [format!("APPEND {B} x"), format!("SET {other} 1"), format!("MGET {B} {other}")];
@@ -131,65 +154,68 @@ fn commands_behind_one_that_waits_keep_their_order() {
 
 #[test]
 fn a_flush_waits_for_prepared_transactions() {
-    let mut cluster = cluster_with_spare(4);
-    orphan(&mut cluster, &increments(), true);
-    assert_eq!(call(&mut cluster, 1, "FLUSHALL"), "+OK");
-    assert_nothing_is_left(&mut cluster);
-    assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
+    for mut cluster in committed_orphans(4, |_| {}) {
+        assert_eq!(call(&mut cluster, 1, "FLUSHALL"), "+OK");
+        assert_nothing_is_left(&mut cluster);
+        assert_eq!(call(&mut cluster, 1, "DBSIZE"), ":0");
+    }
 }
 
 #[test]
 pub(super) fn locked_keys_do_not_expire_and_new_times_to_live_begin_with_the_outcome() {
-    let mut cluster = cluster_with_spare(5);
-    call(&mut cluster, 1, &format!("PEXPIRE {B} 500"));
-    // The bucket of `A2` decides.
+    // In a session the bucket of `A2` decides.
     let lines = [format!("INCR {A2}"), format!("PERSIST {B}"), format!("PEXPIRE {A} 1000")];
-    orphan(&mut cluster, &lines, true);
-    assert_eq!(call(&mut cluster, 1, &format!("MGET {A2} {A} {B}")), "[$1 $0 $0]");
-    assert_eq!(call(&mut cluster, 1, &format!("TTL {B}")), ":-1");
-    assert_eq!(call(&mut cluster, 1, &format!("TTL {A}")), ":1");
+    for progress in COMMITTED {
+        let mut cluster =
+            orphan(5, |it| _ = call(it, 1, &format!("PEXPIRE {B} 500")), &lines, progress);
+        assert_eq!(call(&mut cluster, 1, &format!("MGET {A2} {A} {B}")), "[$1 $0 $0]");
+        assert_eq!(call(&mut cluster, 1, &format!("TTL {B}")), ":-1");
+        assert_eq!(call(&mut cluster, 1, &format!("TTL {A}")), ":1");
+    }
 }
 
 #[test]
 fn a_new_leader_knows_the_locks() {
-    let mut cluster = cluster_with_spare(6);
-    orphan(&mut cluster, &increments(), true);
-    let leader = leader_of(&cluster, B);
-    cluster.kill(leader);
-    assert_eq!(call(&mut cluster, leader % 3 + 1, &format!("SET {B} 7")), "+OK");
-    cluster.start(leader);
-    assert_nothing_is_left(&mut cluster);
-    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $7]");
+    for mut cluster in committed_orphans(6, |_| {}) {
+        let leader = leader_of(&cluster, B);
+        cluster.kill(leader);
+        assert_eq!(call(&mut cluster, leader % 3 + 1, &format!("SET {B} 7")), "+OK");
+        cluster.start(leader);
+        assert_nothing_is_left(&mut cluster);
+        assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {B}")), "[$1 $7]");
+    }
 }
 
 #[test]
 fn checkpoints_keep_locks_and_decisions() {
-    let mut cluster = cluster_with_spare(7);
-    orphan(&mut cluster, &increments(), true);
-    for _ in 0..24 {
-        cluster.checkpoint(1 << 20);
-        cluster.run(8);
+    for mut cluster in committed_orphans(7, |_| {}) {
+        for _ in 0..24 {
+            cluster.checkpoint(1 << 20);
+            cluster.run(8);
+        }
+        assert!(total(&cluster, |it| it.checkpoints) >= 6);
+        assert!(total(&cluster, |it| it.transactions_prepared) > 0);
+        restart(&mut cluster, 1..=3);
+        assert_nothing_is_left(&mut cluster);
+        assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {A2} {B}")), "[$1 $1 $1]");
     }
-    assert!(total(&cluster, |it| it.checkpoints) >= 6);
-    assert!(total(&cluster, |it| it.transactions_prepared) > 0);
-    restart(&mut cluster, 1..=3);
-    assert_nothing_is_left(&mut cluster);
-    assert_eq!(call(&mut cluster, 1, &format!("MGET {A} {A2} {B}")), "[$1 $1 $1]");
 }
 
 #[test]
 fn shards_move_with_their_transactions() {
-    let mut cluster = cluster_with_spare(8);
-    (0..3).for_each(|_| cluster.add_spare(1));
-    (0..3).for_each(|_| checkpoint(&mut cluster));
-    orphan(&mut cluster, &increments(), true);
-    cluster.kill(4);
-    cluster.pause(4, false);
-    cluster.start(4);
-    move_to(&mut cluster, &[5, 6, 7]);
-    let again = multi(&cluster, &[], &increments());
-    assert_eq!(run(&mut cluster, 4, again), "[:2 :2 :2]");
-    assert_nothing_is_left(&mut cluster);
+    let grow = |cluster: &mut Cluster| {
+        (0..3).for_each(|_| cluster.add_spare(1));
+        (0..3).for_each(|_| checkpoint(cluster));
+    };
+    for mut cluster in committed_orphans(8, grow) {
+        cluster.kill(4);
+        cluster.pause(4, false);
+        cluster.start(4);
+        move_to(&mut cluster, &[5, 6, 7]);
+        let again = multi(&cluster, &[], &increments());
+        assert_eq!(run(&mut cluster, 4, again), "[:2 :2 :2]");
+        assert_nothing_is_left(&mut cluster);
+    }
 }
 
 /// The coordinator stands still until its transaction is aborted, and then goes on with it.

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use coracle_raft::{GroupId, Payload, Record};
+
 use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, BatchHeader, Lsn, RECORD_HEADER_BYTES, RecordHeader,
     SegmentHeader, record_seed,
@@ -103,4 +105,16 @@ pub(crate) fn self_located(
     let seed = record_seed(segment.salt, segment.first_lsn.plus(batch));
     let header = RecordHeader::decode(record, seed, claimed)?;
     (claimed >= BATCH_HEADER_BYTES).then_some(header)
+}
+
+/// The length of a [part](coracle_raft::LogLocation::part), from the bytes at its offset.
+pub(crate) fn part_len(bytes: &[u8]) -> Option<usize> {
+    let prefix = bytes.get(..RECORD_HEADER_BYTES)?.last_chunk()?;
+    Some(u32::from_le_bytes(*prefix) as usize)
+}
+
+/// A part is given out as a value record with the checksum of what was read. Its group is unknown.
+pub(crate) fn part_record(bytes: &[u8]) -> Record {
+    let payload = Payload::new(bytes, coracle_crc::crc32c(bytes));
+    Record::Value { group: GroupId::new(0), payload }
 }

@@ -2,7 +2,7 @@
 
 use coracle_raft::{LogLocation, Record};
 
-use super::records::self_located;
+use super::records::{part_len, part_record, self_located};
 use crate::format::{
     BATCH_HEADER_BYTES, BLOCK_BYTES, RECORD_HEADER_BYTES, SegmentId, aligned, record_bytes,
 };
@@ -64,7 +64,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Decodes the record. It makes the same checks as recovery: the record starts at exactly this
-    /// offset, in this use of the file, and its payload is what was appended.
+    /// offset, in this use of the file, and its payload is what was appended. For a
+    /// [part](LogLocation::part), the caller compares the checksum.
     ///
     /// # Errors
     /// [`LoadError::Recycled`] or [`LoadError::Damaged`]; the latter also if no record starts
@@ -77,13 +78,18 @@ impl<D: Disk> Wal<D> {
         let buffer = &buffer[..buffer.len().min(read.len)];
         let start = (location.offset() - read.offset) as usize;
         let record = buffer.get(start..).ok_or_else(damaged)?;
-        let header =
-            self_located(&segment.header, location.offset(), record).ok_or_else(damaged)?;
-        let payload_len = header.payload_len as usize;
+        let header = match location.is_part() {
+            true => None,
+            false => {
+                Some(self_located(&segment.header, location.offset(), record).ok_or_else(damaged)?)
+            }
+        };
+        let payload_len = header.as_ref().map(|it| it.payload_len as usize);
+        let payload_len = payload_len.or_else(|| part_len(record)).ok_or_else(damaged)?;
         let Some(payload) = record[RECORD_HEADER_BYTES..].get(..payload_len) else {
             let end = aligned(segment.file_bytes.min(segment.header.segment_bytes));
             let longer = value_read(location, payload_len, end);
-            let fits = location.offset() + record_bytes(payload_len) as u64 <= end;
+            let fits = location.offset() + (RECORD_HEADER_BYTES + payload_len) as u64 <= end;
             // The read was too short for the payload; otherwise the file is.
             return if fits && longer.len > read.len {
                 Ok(Decoded::Longer(longer))
@@ -91,6 +97,7 @@ impl<D: Disk> Wal<D> {
                 Err(damaged())
             };
         };
+        let Some(header) = header else { return Ok(Decoded::Record(part_record(payload))) };
         if coracle_crc::crc32c(payload) != header.payload_crc && !planted(Bug::ValueReadUnchecked) {
             return Err(damaged());
         }

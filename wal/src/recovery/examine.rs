@@ -17,6 +17,7 @@ use super::{evidence, log_start, restore};
 use crate::format::{Lsn, RECORD_HEADER_BYTES, RecordKind};
 use crate::options::RECOVERY_HEADERS_MAX;
 use crate::read::records::{Piece, self_located};
+use crate::read::records::{part_len, part_record};
 use crate::{Disk, Identity, LoadError, RecoverError};
 
 /// An item that an offline read of a log finds.
@@ -212,6 +213,10 @@ impl<'a, D: Disk> Examination<'a, D> {
             let bytes = self.maps[&at].get(range.start as usize..range.end as usize);
             Ok(bytes.filter(|_| range.end <= end).ok_or_else(damaged)?)
         };
+        if location.is_part() {
+            let len = part_len(read(RECORD_HEADER_BYTES)?).ok_or_else(damaged)?;
+            return Ok(part_record(&read(RECORD_HEADER_BYTES + len)?[RECORD_HEADER_BYTES..]));
+        }
         let found = self_located(&header, location.offset(), read(RECORD_HEADER_BYTES)?);
         let found = found.ok_or_else(damaged)?;
         let record = read(RECORD_HEADER_BYTES + found.payload_len as usize)?;

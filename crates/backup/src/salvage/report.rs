@@ -147,6 +147,7 @@ impl Transaction {
     fn new(found: &salvage::Transaction) -> Self {
         let (outcome, reason) = match found.reason {
             Reason::Committed(by) => ("committed", format!("shard {} has committed it", by.get())),
+            Reason::Prepared => ("committed", "all its shards have prepared it".to_owned()),
             Reason::Aborted(by) => ("aborted", format!("shard {} has aborted it", by.get())),
             Reason::Undecided => ("aborted", "no shard shows a commit".to_owned()),
         };

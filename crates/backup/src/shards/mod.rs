@@ -152,10 +152,14 @@ impl<'a> Shards<'a> {
         // The writes of the other shards would wait for a resend.
         let marks = self.round(&cut.marks(pause.as_millis() as u64), Resend::Never)?;
         let seals = self.round(&cut.seals(&marks), Resend::Never)?;
-        cut.views(&marks, &seals).or_else(|(lost, ends)| {
+        let mut views = cut.views(&marks, &seals).or_else(|(lost, ends)| {
             self.pause = pause.saturating_mul(2);
             self.round(&ends, Resend::Never).and(Err(lost.into()))
-        })
+        })?;
+        let answers = self.round(&Cut::questions(&views), Resend::Always);
+        let settled = answers.and_then(|it| Ok(Cut::settle(&mut views, &it)?));
+        settled.inspect_err(|_| self.end(&views))?;
+        Ok(views)
     }
 
     /// Ends views. Those that cannot be reached end by themselves.

@@ -107,7 +107,7 @@ impl<D: Disk> Driver<D> {
         let (is_writing, write_time) = (self.log.wal.inflight() > 0, self.last_write_time());
         self.sharing.note_waiting(may_defer, is_writing, &clock, write_time);
         let is_ahead = |at| at > self.log.batching.last_end() && clock() < at;
-        let is_urgent = self.seal_at(core).is_none_or(is_ahead);
+        let is_urgent = self.seal_at(core).is_none_or(is_ahead) || core.may_end_transaction();
         self.sharing.is_urgent = is_urgent;
         self.sharing.has_unsealed &= is_urgent;
         if is_urgent { Drain::Urgent } else { Drain::All }

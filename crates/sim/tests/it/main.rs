@@ -2,4 +2,5 @@
 
 mod checker;
 mod invariants;
+mod one_round;
 mod profiles;

@@ -3,13 +3,12 @@
 //! ```text
 //!                  ┌─ questions ─┐   ┌► Verifying               nothing changes, and no locks
 //!  [Locking] ─► Fetching ─► Evaluating ─► Applying               one shard, or one log
-//!                  Listing ◄─────┘   └► Preparing ─► Deciding   several, or a session
+//!                  Listing ◄─────┘   └► Preparing [─► Deciding] several; a session or a guard
 //!  Delegating                                                    another core executes it
 //! ```
 //!
-//! An attempt that fails puts its commands back into their queue. It waits only for the locks that
-//! it takes first, shard by shard in ascending order or behind the `turnstile`. Those are not
-//! needed for safety, because the conditions are checked again with the changes.
+//! An attempt that fails puts its commands back into their queue. The locks that it takes before it
+//! fetches are not needed for safety, because the conditions are checked again with the changes.
 //!
 //! The reads are in `reading`, and the writes in `commit`. A command that is more than a step has
 //! its further attempts in `large`.
@@ -62,6 +61,8 @@ pub(super) struct Attempt {
     pub(super) queue: QueueId,
     /// That is a shared queue.
     pub(super) is_shared: bool,
+    /// All its commands are [independent](super::queued::Queued::is_independent).
+    pub(super) is_independent: bool,
     /// The tick of its last request, how long guests wait for the answers, and the longest wait.
     pub(super) asked_at: u64,
     pub(super) patience_ticks: u64,
@@ -75,8 +76,10 @@ pub(super) struct Attempt {
     pub(super) latched: Option<GroupId>,
     /// The shards that may have locks of it.
     pub(super) involved: SortedMap<GroupId, SlotId>,
-    /// The shards that the decision itself does not reach in full.
+    /// The witnesses, or else the shards that the decision itself does not reach in full.
     pub(super) participants: Vec<SlotId>,
+    /// It has sent final prepares, and none is refused. So it may be committed without this core.
+    pub(super) is_in_doubt: bool,
     /// The requests of this stage, each with its shard.
     pub(super) asks: Vec<Option<(GroupId, Ask)>>,
     pub(super) unanswered: usize,
@@ -97,15 +100,13 @@ impl Attempt {
         id: u64,
         (queue, is_shared): (QueueId, bool),
         batch: Batch,
-        shared: &mut Shared,
+        txn_id: TransactionId,
     ) -> Self {
-        shared.txn_number += 1;
-        let (number, coordinator) = (shared.txn_number, shared.name);
-        let txn_id = TransactionId { number, coordinator, decider: batch[0].task.command.slot() };
         Self {
             id,
             queue,
             is_shared,
+            is_independent: batch.iter().all(|it| it.is_independent),
             asked_at: 0,
             patience_ticks: 0,
             waited_ticks: 0,
@@ -118,6 +119,7 @@ impl Attempt {
             latched: None,
             involved: SortedMap::new(),
             participants: Vec::new(),
+            is_in_doubt: false,
             asks: Vec::new(),
             unanswered: 0,
             failure: None,
@@ -158,8 +160,10 @@ impl Attempt {
         if self.window.is_some() {
             return self.begin_large(work);
         }
-        let (needs_turnstile, latches_suffice) =
-            (self.needs_turnstile(work), self.latches_suffice(work));
+        if self.is_independent && self.locks_all() {
+            return self.lock_at_once(work);
+        }
+        let latches_suffice = self.latches_suffice(work);
         let (queue, first) = (work.queues.get(self.queue), &self.batch[0]);
         let mut plan = Plan::default();
         match &first.ending {
@@ -168,7 +172,7 @@ impl Attempt {
                 first.task.command.keys().take(1).for_each(|key| plan.add(key, Default::default()));
             }
             Some(_) => return self.recall(work),
-            None if needs_turnstile => plan = self.turnstile_plan(&work.ctx.config.map),
+            None if self.is_independent => {}
             None if self.locks_all() => {
                 plan = self.declared();
                 plan.add_all(&queue.known);
@@ -196,6 +200,19 @@ impl Attempt {
         self.batch.iter().any(|command| command.locks_all)
     }
 
+    /// Keeps other writes from the keys that the batch is about to fetch. It has no script, so it
+    /// needs no further ones.
+    fn lock_at_once(&mut self, work: &mut Work<'_>) {
+        let locks = self.declared().into_shards(&work.ctx.config.map);
+        self.choose_decider(locks.iter().map(|it| (it.group, it.slot())), work.ctx);
+        self.stage = Stage::LockingAtOnce;
+        for shard in &locks {
+            let parts: Vec<_> = shard.keys.iter().map(|key| two_phase::lock(key)).collect();
+            self.prepare(two_phase::LOCKS_AHEAD, &parts, work);
+        }
+        self.locks = locks;
+    }
+
     /// Locks the keys of the next shard, or begins to read. Once it has a lock, an attempt goes on
     /// whatever the deadlines of its commands: under overload, most locks would be taken in vain.
     fn lock_next(&mut self, work: &mut Work<'_>) {
@@ -210,9 +227,6 @@ impl Attempt {
         // Many commands have come while it waited. Their keys must not fail one that locks all.
         if !self.locks.is_empty() && !self.locks_all() {
             work.queues.fill(self.queue, &mut self.batch, work.ctx);
-            if work.queues.is_shared(self.queue) && !self.is_blind() {
-                return self.lock_all_at_once(work);
-            }
         }
         self.fetch_declared(work);
     }
@@ -275,6 +289,7 @@ impl Attempt {
             self.renew_deadlines(work);
         }
         let result = match (ask, self.stage) {
+            (Ask::Vote { .. }, Stage::Over) if self.is_in_doubt => return,
             // The prepare may have come behind the abort.
             (Ask::Vote { slot, .. }, Stage::Over) => {
                 return work.shared.decisions.abort(work.ctx, self.txn_id, vec![slot]);
@@ -286,6 +301,10 @@ impl Attempt {
             (Ask::Large(request), _) => return self.large_answered(request, outcome, work),
             (Ask::Outcome, Stage::Recalling) => return self.recalled(outcome, work),
             (Ask::Outcome, _) => return self.decided(outcome, work),
+            (Ask::Vote { was_locked, .. }, Stage::Inquiring) => {
+                let failure = self.take_vote(group, was_locked, outcome, work).err();
+                return self.end_inquiry_by(failure, work);
+            }
             (Ask::Vote { .. }, Stage::Applying) | (Ask::Delegation { .. }, _)
                 if outcome.is_unknown() =>
             {
@@ -329,6 +348,7 @@ impl Attempt {
         match (self.failure.take(), self.stage) {
             (Some(Failure::Refused(refusal)), _) => self.refuse(refusal, work),
             (Some(Failure::Conflict(group)), _) => self.retry(Some(group), work),
+            (Some(Failure::Aborted), _) if self.needs_inquiry() => self.begin_inquiry(work),
             (Some(Failure::Aborted), _) => self.retry(None, work),
             (None, Stage::Locking) => self.lock_next(work),
             (None, Stage::LockingAtOnce) => self.fetch_declared(work),
@@ -336,6 +356,7 @@ impl Attempt {
             (None, Stage::Listing) => self.give_back(false, work),
             (None, Stage::AskingNode) if self.window.is_some() => self.plan(work),
             (None, Stage::AskingNode) => self.evaluate(work),
+            (None, Stage::Preparing) if self.is_in_doubt => self.deliver_commit(work),
             (None, Stage::Preparing) => self.decide(work),
             (None, Stage::Applying) => self.committed(work),
             (None, _) => self.succeed(work),
@@ -356,17 +377,13 @@ impl Attempt {
             // The follower may only have been behind, which no lock would mend.
             return self.repeat_with_rounds(work);
         }
+        if self.is_independent {
+            return self.retry_independent(work);
+        }
         self.batch
             .iter_mut()
             .filter(|it| it.leaves_on_conflict())
             .for_each(|it| it.dismiss(SHORT_RUN));
-        if self.is_shared {
-            // No turnstile helps a batch that only reads.
-            if self.stage != Stage::Verifying {
-                work.queues.sharing.note_conflict(work.ctx.ticks);
-            }
-            return self.give_back(false, work);
-        }
         // Reads conflict rarely, and need no log while they take no locks.
         let wants_locks = self.stage != Stage::Verifying && group.is_some();
         let mut locks_all = wants_locks && self.batch.first().is_some_and(|it| it.is_alone);
@@ -471,8 +488,8 @@ impl Attempt {
         if self.has_guests() {
             work.queues.sharing.note_wait(self.waited_ticks);
         }
-        if self.is_shared {
-            work.queues.sharing.note_success(!self.locks.is_empty(), work.ctx.ticks);
+        if self.is_independent {
+            work.queues.sharing.note_success();
         }
         for (position, keys) in evaluation.script_reads {
             if let Some(Origin::Client(id)) = self.batch.get(position).map(|it| it.task.origin) {
@@ -520,7 +537,7 @@ impl Attempt {
 
     /// Ends the attempt, and returns its unanswered commands to their queue.
     pub(super) fn give_back(&mut self, rests: bool, work: &mut Work<'_>) {
-        if !self.locks.is_empty() {
+        if !self.locks.is_empty() && !self.is_independent {
             work.shared.lock_pacing.end(work.ctx);
         }
         self.release(work);
@@ -541,6 +558,7 @@ impl Attempt {
     pub(super) fn release(&mut self, work: &mut Work<'_>) {
         self.unlatch(work.ctx);
         self.end_hold(work);
+        assert!(!self.needs_inquiry() || self.involved.is_empty(), "it may be committed");
         let involved = mem::take(&mut self.involved).values().copied().collect();
         work.shared.decisions.abort(work.ctx, self.txn_id, involved);
     }

@@ -1,29 +1,25 @@
-//! The writes of an attempt: one entry on one shard, or two-phase commit.
+//! The writes of an attempt: one entry on one shard, or a prepare in each of several.
 
 use std::mem;
 
 use coracle_raft::{GroupId, LogIndex};
 
-use crate::SlotId;
 use crate::command::flags::splice;
 use crate::command::tiny_limits::effective;
-use crate::command::two_phase::{
-    self, AGAIN, ALLOWS_OOM, EXTENDS, RECEIPTS, RENAMES, Verdict, Vote, WAITS,
-};
+use crate::command::two_phase::{self, AGAIN, ALLOWS_OOM, EXTENDS, RECEIPTS, RENAMES, Vote};
 use crate::command::{COMMAND_BYTES_MAX, Command};
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
-use crate::core::coordinator::guard_state::Sequel;
-use crate::core::coordinator::plan::ShardKeys;
 use crate::core::coordinator::stages::{Ask, Failure, Stage};
-use crate::execute::change::Change;
+use crate::execute::change::{Change, sets_long_value};
 use crate::execute::fetch::Found;
 use crate::execute::passes::too_long_to_save;
 use crate::execute::workspace::Known;
 use crate::planted::{Bug, planted};
-use crate::request::TaskOutcome;
+use crate::request::{DURABLE, TaskOutcome};
 use crate::sorted::SortedMap;
-use crate::store::{Collection, Finished, encode_reply};
+use crate::store::{Collection, Finished};
+use crate::{FeatureLevel, SlotId};
 
 impl Attempt {
     /// Logs the changes of the last pass, on condition of the versions that it has read.
@@ -38,15 +34,13 @@ impl Attempt {
         };
         let first = shards.values().next().expect("a key was touched")[0].slot();
         if self.holder().is_none() && !self.has_tag() {
-            // Some scripts use no key that they declare. A leader here saves a round trip.
-            let led = shards.iter().find(|(group, _)| work.ctx.groups.are_led(**group));
-            self.txn_id.decider = led.map_or(first, |(_, parts)| parts[0].slot());
+            // Some scripts use no key that they declare.
+            self.choose_decider(shards.iter().map(|(&it, parts)| (it, parts[0].slot())), work.ctx);
         }
         let needs_memory = self.evaluation.as_ref().expect("a pass counts").needs_memory;
         let flags = u8::from(!needs_memory) * ALLOWS_OOM;
-        let is_there = |shard: &ShardKeys| shards.contains_key(&shard.group);
         let needs_decision = self.has_tag() || self.guarded().is_some();
-        let is_one_entry = shards.len() == 1 && self.locks.iter().all(is_there) && !needs_decision;
+        let is_one_entry = shards.len() == 1 && !needs_decision;
         assert!(is_one_entry || !has_receipts, "delegated commands are in one shard");
         if renames && !is_one_entry {
             // Writes would follow the outcome, and their leader would not see the new size.
@@ -66,22 +60,59 @@ impl Attempt {
         {
             return;
         }
+        self.stage = Stage::Preparing;
         let map = &work.ctx.config.map;
+        if !needs_decision && map.level() >= FeatureLevel::V8 {
+            return self.prepare_finally(flags, &shards, work);
+        }
         let decider = map.bucket_of(self.txn_id.decider);
-        let locked = self.locks.iter().flat_map(|it| &it.keys).map(|key| SlotId::of_key(key));
-        let slots = shards.values().flatten().map(Command::slot).chain(locked);
-        let others = slots.filter(|&slot| map.bucket_of(slot) != decider);
+        let slots = shards.values().flatten().map(Command::slot);
         let mut participants = SortedMap::new();
-        for slot in others {
+        for slot in slots.filter(|&slot| map.bucket_of(slot) != decider) {
             participants.insert(map.group_of_slot(slot), slot);
         }
         self.participants = participants.values().copied().collect();
-        self.stage = Stage::Preparing;
-        // The holder of the turnstile waits for the keys that it has not locked yet.
-        let waits =
-            self.reading.is_blind && self.holder().is_some() && work.queues.is_shared(self.queue);
-        let flags = flags | (u8::from(waits) * WAITS);
         shards.values().for_each(|parts| self.prepare(flags, parts, work));
+    }
+
+    /// Takes the nearest of these shards, which is the least likely to fail without this core.
+    pub(super) fn choose_decider(
+        &mut self,
+        shards: impl Iterator<Item = (GroupId, SlotId)>,
+        ctx: &Context,
+    ) {
+        let is_far = |group| ctx.current_leader(group) != Some(ctx.config.addr.node);
+        let nearest = shards.min_by_key(|&(group, _)| (!ctx.groups.are_led(group), is_far(group)));
+        self.txn_id.decider = nearest.expect("a batch has a key").1;
+    }
+
+    /// Sends prepares that commit the transaction as soon as all are taken.
+    fn prepare_finally(
+        &mut self,
+        flags: u8,
+        shards: &SortedMap<GroupId, Vec<Command>>,
+        work: &mut Work<'_>,
+    ) {
+        let decider = self.txn_id.decider;
+        let deciding = work.ctx.config.map.group_of_slot(decider);
+        let witness = |(&group, parts): (&GroupId, &Vec<Command>)| {
+            if group == deciding { decider } else { parts[0].slot() }
+        };
+        let witnesses: Vec<_> = shards.iter().map(witness).collect();
+        let first_task = work.tasks.len();
+        for (parts, &slot) in shards.values().zip(&witnesses) {
+            let named = if slot == decider { &witnesses[..] } else { &[decider] };
+            let (ask, again) = self.involve(slot, work.ctx);
+            let prepare =
+                two_phase::final_prepare(self.txn_id, flags | again, (slot, named), parts);
+            self.ask(ask, prepare, work);
+        }
+        // A prepare in this core's log is behind all its unsynced entries, and no commit without
+        // it.
+        if shards.iter().any(|(&group, _)| work.ctx.groups.is_eager(group)) {
+            work.tasks[first_task..].iter_mut().for_each(|task| task.follows = DURABLE);
+        }
+        (self.participants, self.is_in_doubt) = (witnesses, true);
     }
 
     /// The conditions and changes of each shard.
@@ -115,8 +146,10 @@ impl Attempt {
         {
             shards.get_or_default(group_of(&part)).push(part);
         }
+        let mut has_long_value = false;
         for change in changes {
             let (part, rows) = change.encode();
+            has_long_value |= sets_long_value(&part.view());
             let group = group_of(&part);
             // Edits count the nodes that they leave to the clones of checkpoints and snapshots.
             if let Some(rows) = rows.filter(|it| !(it.is_large() && ctx.drops.has_versions()))
@@ -133,9 +166,11 @@ impl Attempt {
         for shard in &self.locks {
             let untouched =
                 shard.keys.iter().filter(|key| pass.touched.binary_search(key).is_err());
-            if let Some(parts) = shards.get_mut(&shard.group) {
-                parts.extend(untouched.map(|key| two_phase::lock(key)));
-            }
+            untouched.for_each(|key| shards.get_or_default(shard.group).push(two_phase::lock(key)));
+        }
+        // A bucket finds its values in the log only if its parts follow each other there.
+        for parts in shards.values_mut().filter(|_| has_long_value) {
+            parts.sort_by_key(|part| ctx.config.map.bucket_of(part.slot()));
         }
         receipts.into_iter().for_each(|part| shards.get_or_default(group_of(&part)).push(part));
         // Replicas would otherwise copy the nodes of the trees that they change.
@@ -154,15 +189,14 @@ impl Attempt {
 
     /// Has the shard of these parts lock their keys.
     pub(super) fn prepare(&mut self, flags: u8, parts: &[Command], work: &mut Work<'_>) {
-        let slot = parts[0].slot();
-        let was_locked =
-            self.involved.insert(work.ctx.config.map.group_of_slot(slot), slot).is_some();
-        let flags = flags | (u8::from(was_locked) * (AGAIN | EXTENDS));
-        self.ask(
-            Ask::Vote { slot, was_locked },
-            two_phase::prepare(self.txn_id, flags, parts),
-            work,
-        );
+        let (ask, again) = self.involve(parts[0].slot(), work.ctx);
+        self.ask(ask, two_phase::prepare(self.txn_id, flags | again, parts), work);
+    }
+
+    /// Notes that a shard gets a prepare. Returns the flags for one that is not its first.
+    fn involve(&mut self, slot: SlotId, ctx: &Context) -> (Ask, u8) {
+        let was_locked = self.involved.insert(ctx.config.map.group_of_slot(slot), slot).is_some();
+        (Ask::Vote { slot, was_locked }, u8::from(was_locked) * (AGAIN | EXTENDS))
     }
 
     pub(super) fn take_vote(
@@ -172,78 +206,22 @@ impl Attempt {
         outcome: TaskOutcome,
         work: &mut Work<'_>,
     ) -> Result<(), Failure> {
-        // A prepare without an answer does no harm: no commit will follow it.
         if outcome.is_unknown() {
             return Err(Failure::Aborted);
         }
-        let failure = match outcome.parse(Vote::parse) {
+        let (failure, floor, has_locks) = match outcome.parse(Vote::parse) {
             Ok(Vote::Yes) => return Ok(()),
-            Ok(Vote::No { floor }) => {
-                work.shared.txn_number = work.shared.txn_number.max(floor);
-                Failure::Conflict(group)
-            }
-            Err(refusal) => Failure::Refused(refusal),
+            Ok(Vote::No { floor }) => (Failure::Conflict(group), floor, was_locked),
+            Ok(Vote::Late { floor }) => (Failure::Conflict(group), floor, true),
+            Err(refusal) => (Failure::Refused(refusal), 0, was_locked),
         };
-        if !was_locked {
+        // A prepare is sent once, so this shard will never have it.
+        self.is_in_doubt = false;
+        work.shared.txn_number = work.shared.txn_number.max(floor);
+        if !has_locks {
             self.involved.remove(&group);
         }
         Err(failure)
-    }
-
-    pub(super) fn decide(&mut self, work: &mut Work<'_>) {
-        if self.guarded().is_some() {
-            return self.check_listings(Sequel::Decide, work);
-        }
-        self.stage = Stage::Deciding;
-        let reply = &self.evaluation.as_ref().expect("a pass counts").results[0].reply;
-        let tag = self.batch[0].task.command.view().tag();
-        let saved = tag.map(|(tag, sum)| (tag, sum, encode_reply(reply)));
-        let saved = saved.as_ref().map(|(tag, sum, reply)| (*tag, *sum, &reply[..]));
-        self.ask(Ask::Outcome, two_phase::commit(self.txn_id, &self.participants, saved), work);
-    }
-
-    pub(super) fn decided(&mut self, outcome: TaskOutcome, work: &mut Work<'_>) {
-        let is_unknown = outcome.is_unknown();
-        match (outcome.parse(Verdict::parse), self.stage) {
-            (Ok(Verdict::Committed), _) => {
-                let participants = mem::take(&mut self.participants);
-                work.shared.decisions.commit(work.ctx, self.txn_id, participants);
-                self.committed(work);
-            }
-            (Ok(Verdict::Aborted), _) => self.retry(None, work),
-            (Ok(Verdict::Answered(reply)), _) => self.fail(&self.saved(reply), work),
-            (Ok(Verdict::Forgotten), _) => {
-                self.leave_open("the decision is not kept so long", work);
-            }
-            (Err(_), _) if planted(Bug::UnknownDecisionRetried) => self.retry(None, work),
-            (Err(refusal), Stage::Deciding) if !is_unknown => self.refuse(refusal, work),
-            (Err(_), Stage::Deciding) => {
-                self.stage = Stage::Inquiring;
-                self.batch.iter_mut().for_each(|it| it.task.deadline = work.ctx.deadline());
-            }
-            // The next tick asks again.
-            (Err(_), _) => {}
-        }
-    }
-
-    pub(super) fn inquire(&mut self, work: &mut Work<'_>) {
-        match self.batch[0].task.deadline <= work.ctx.ticks {
-            true => self.leave_open("the shard that decides did not answer in time", work),
-            false => self.ask(Ask::Outcome, two_phase::inquire(self.txn_id), work),
-        }
-    }
-
-    pub(super) fn committed(&mut self, work: &mut Work<'_>) {
-        work.ctx.counters.transactions_committed += 1;
-        self.involved.clear();
-        self.succeed(work);
-    }
-
-    /// Nobody here knows the outcome: the participants will ask for it themselves.
-    fn leave_open(&mut self, why: &str, work: &mut Work<'_>) {
-        self.involved.clear();
-        work.ctx.tally.uncertain += self.batch.len() as u64;
-        self.fail(&TaskOutcome::unknown(why), work);
     }
 }
 

@@ -2,8 +2,9 @@
 //! in-doubt transactions. No client waits for these.
 //!
 //! A coordinator tells each outcome, and then has the decision forgotten. Where it fails to, the
-//! leaders do: a participant asks the deciding bucket, which aborts what it has not committed, and
-//! much later that bucket tells the participants of its commits once more.
+//! leaders do. A participant asks the deciding bucket, which aborts unless it has a commit or a
+//! final prepare. In the latter case its own leader polls the witnesses, and decides. Much later
+//! each bucket with a commit tells those that it names once more.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -28,6 +29,8 @@ const PREPARED_TICKS: u64 = 32;
 const ORPHANED_TICKS: u64 = 4;
 /// The same as [`PREPARED_TICKS`] for decisions. Their coordinators have given up asking by then.
 const DECIDED_TICKS: u64 = 256;
+/// Interval at which finished decisions are dropped, with one entry for each shard.
+const FORGET_TICKS: u64 = 4;
 /// Transactions that are recovered at once; the others follow with the next look.
 const RECOVERED_MAX: usize = 4096;
 /// Decisions that one entry drops.
@@ -39,17 +42,30 @@ pub(super) const NODE_BITS: u64 = 0xFFF;
 /// The id of commands whose answers do not matter.
 const UNANSWERED: u64 = 0;
 
+/// What a delivery is waiting for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// The deciding bucket's verdict on an inquiry.
+    Asking,
+    /// The answer of each witness to an inquiry.
+    Polling,
+    /// The deciding bucket's verdict on a commit, or else on an abort.
+    Deciding(bool),
+    /// That each shard has logged a commit, or else an abort.
+    Telling(bool),
+}
+
 #[derive(Debug)]
 struct Delivery {
     txn_id: TransactionId,
-    /// `None` while the deciding bucket is asked.
-    is_committed: Option<bool>,
+    step: Step,
     /// A slot of each shard that is to be told.
     shards: Vec<SlotId>,
     unanswered: usize,
-    /// The flags with which to forget the decision in the end, if these are all participants and
-    /// none has failed.
-    forgets: Option<u8>,
+    /// The buckets that are to forget the decision in the end, unless a shard has failed.
+    keepers: Vec<SlotId>,
+    /// The group whose leader has taken over from the coordinator.
+    recovering: Option<GroupId>,
     deadline: u64,
 }
 
@@ -57,12 +73,15 @@ struct Delivery {
 pub(super) struct DecisionDelivery {
     next_id: u64,
     open: BTreeMap<u64, Delivery>,
-    /// Decisions to drop with the next tick, and the flags for that.
-    finished: Vec<(TransactionId, u8)>,
+    /// Decisions to drop, each with its bucket and the flags for that.
+    finished: Vec<(TransactionId, SlotId, u8)>,
     /// Each group's applied index at the last look at its prepares, and at its decisions.
     seen: SortedMap<GroupId, [LogIndex; 2]>,
     /// The transactions of `open` that this core has committed.
     commits: BTreeSet<TransactionId>,
+    /// The leaders here that have lately been told to wait for an outcome. That may take as long as
+    /// a shard is down, so they ask no more often than about any overdue prepare.
+    in_doubt: BTreeSet<(GroupId, TransactionId)>,
     tasks: Vec<Task>,
 }
 
@@ -75,14 +94,23 @@ impl DecisionDelivery {
         &self.commits
     }
 
-    /// Tells all participants of a commit.
-    pub(super) fn commit(&mut self, ctx: &Context, txn_id: TransactionId, shards: Vec<SlotId>) {
+    /// Tells all participants of a commit. If they `are_witnesses`, each keeps a decision.
+    pub(super) fn commit(
+        &mut self,
+        ctx: &Context,
+        txn_id: TransactionId,
+        shards: Vec<SlotId>,
+        are_witnesses: bool,
+    ) {
         self.commits.extend((!shards.is_empty()).then_some(txn_id));
-        self.begin(ctx, txn_id, Some(true), shards, Some(0));
+        let keepers = if are_witnesses { shards.clone() } else { vec![txn_id.decider] };
+        self.begin(ctx, Delivery { keepers, ..Delivery::new(txn_id, Step::Telling(true), shards) });
     }
 
     pub(super) fn abort(&mut self, ctx: &Context, txn_id: TransactionId, shards: Vec<SlotId>) {
-        self.begin(ctx, txn_id, Some(false), shards, None);
+        if !shards.is_empty() {
+            self.begin(ctx, Delivery::new(txn_id, Step::Telling(false), shards));
+        }
     }
 
     /// Tells the leaders of these shards that a transaction is still at work.
@@ -96,65 +124,100 @@ impl DecisionDelivery {
             .extend(shards.map(|slot| task(ctx, UNANSWERED, 0, two_phase::renew(txn_id, slot))));
     }
 
-    fn begin(
-        &mut self,
-        ctx: &Context,
-        txn_id: TransactionId,
-        is_committed: Option<bool>,
-        shards: Vec<SlotId>,
-        mut forgets: Option<u8>,
-    ) {
-        if shards.is_empty() || planted(Bug::DecisionForgottenEarly) {
-            self.finished.extend(forgets.take().map(|flags| (txn_id, flags)));
+    /// Sends the requests of a step. It gets a new id, so that late answers to the last are
+    /// dropped.
+    fn begin(&mut self, ctx: &Context, mut delivery: Delivery) {
+        if delivery.shards.is_empty() || planted(Bug::DecisionForgottenEarly) {
+            self.finished.extend(delivery.take_keepers());
         }
-        if shards.is_empty() {
+        if delivery.shards.is_empty() {
             return;
         }
         self.next_id += 1;
-        let (id, unanswered, deadline) = (self.next_id, shards.len(), ctx.deadline());
-        let delivery = Delivery { txn_id, is_committed, shards, unanswered, forgets, deadline };
-        self.tasks.extend((0..unanswered).map(|shard| delivery.task(ctx, id, shard)));
+        delivery.deadline = ctx.deadline();
+        delivery.unanswered = match delivery.step {
+            Step::Asking | Step::Deciding(_) => 1,
+            Step::Polling | Step::Telling(_) => delivery.shards.len(),
+        };
+        let id = self.next_id;
+        self.tasks.extend((0..delivery.unanswered).map(|shard| delivery.task(ctx, id, shard)));
         self.open.insert(id, delivery);
     }
 
     pub(super) fn answered(&mut self, ctx: &Context, id: u64, shard: usize, outcome: TaskOutcome) {
         let Some(delivery) = self.open.get_mut(&id) else { return };
-        // Both may be sent any number of times.
-        let goes_on = match outcome {
-            _ if outcome.is_unknown() && ctx.ticks < delivery.deadline => true,
-            TaskOutcome::Done(reply) if delivery.is_committed.is_none() => {
-                let verdict = Verdict::parse(reply).ok();
-                delivery.is_committed = verdict.map(|verdict| verdict == Verdict::Committed);
-                delivery.is_committed.is_some()
-            }
-            TaskOutcome::Done(Reply::Status("OK")) => false,
-            _ => {
-                delivery.forgets = None;
-                false
-            }
-        };
-        if goes_on {
+        // Each step may be sent any number of times.
+        if outcome.is_unknown() && ctx.ticks < delivery.deadline {
             return self.tasks.push(delivery.task(ctx, id, shard));
         }
         delivery.unanswered -= 1;
-        if delivery.unanswered == 0 {
-            self.finished.extend(delivery.forgets.map(|flags| (delivery.txn_id, flags)));
-            self.commits.remove(&delivery.txn_id);
-            self.open.remove(&id);
+        let is_last = delivery.unanswered == 0;
+        let next = if let Step::Telling(_) = delivery.step {
+            if outcome != TaskOutcome::Done(Reply::OK) {
+                delivery.keepers.clear();
+            }
+            if !is_last {
+                return;
+            }
+            self.finished.extend(delivery.take_keepers());
+            if delivery.recovering.is_none() {
+                self.commits.remove(&delivery.txn_id);
+            }
+            None
+        } else {
+            match (delivery.step, outcome.parse(Verdict::parse)) {
+                (Step::Polling, Ok(Verdict::Prepared))
+                    if !is_last && !planted(Bug::FirstWitnessCommits) =>
+                {
+                    return;
+                }
+                (Step::Polling, Ok(verdict)) => {
+                    Some(Step::Deciding(matches!(verdict, Verdict::Prepared | Verdict::Committed)))
+                }
+                (_, Ok(Verdict::Prepared)) => {
+                    self.in_doubt.extend(delivery.recovering.map(|it| (it, delivery.txn_id)));
+                    None
+                }
+                // The next look tries again.
+                (_, Err(_)) => None,
+                (_, Ok(verdict)) => Some(Step::Telling(verdict == Verdict::Committed)),
+            }
+        };
+        if let Some((delivery, step)) = self.open.remove(&id).zip(next) {
+            self.begin(ctx, Delivery { step, ..delivery });
         }
     }
 
-    /// Drops the decisions that are finished, with one entry for each shard.
+    /// Drops the decisions that are finished.
     pub(super) fn tick(&mut self, ctx: &Context) {
-        let mut shards: SortedMap<_, Vec<TransactionId>> = SortedMap::new();
-        for (txn_id, flags) in self.finished.drain(..) {
-            let group = ctx.config.map.group_of_slot(txn_id.decider);
-            shards.get_or_default((group, flags)).push(txn_id);
+        if ctx.ticks.is_multiple_of(PREPARED_TICKS) {
+            self.in_doubt.clear();
         }
-        for (&(_, flags), txn_ids) in shards.iter() {
-            let commands = txn_ids.chunks(FORGOTTEN_MAX).map(|it| two_phase::forget(it, flags));
+        if !ctx.ticks.is_multiple_of(FORGET_TICKS) {
+            return;
+        }
+        let mut shards: SortedMap<_, Vec<_>> = SortedMap::new();
+        for (txn_id, keeper, flags) in self.finished.drain(..) {
+            let group = ctx.config.map.group_of_slot(keeper);
+            shards.get_or_default((group, flags)).push((txn_id, keeper));
+        }
+        for (&(_, flags), decisions) in shards.iter() {
+            let commands = decisions.chunks(FORGOTTEN_MAX).map(|it| two_phase::forget(it, flags));
             self.tasks.extend(commands.map(|command| task(ctx, UNANSWERED, 0, command)));
         }
+    }
+
+    /// As leader: begins to find the outcome of a transaction that has locks in a group.
+    fn resolve(&mut self, ctx: &Context, id: GroupId, txn_id: TransactionId) {
+        let deciding = ctx.groups[id].store.bucket(txn_id.decider);
+        let prepared = deciding.and_then(|it| it.transactions().prepared().get(&txn_id));
+        let own = || vec![ctx.config.map.first_slot(id)];
+        let (step, shards) = match prepared.filter(|it| it.is_final()) {
+            _ if planted(Bug::ParticipantAbortsAlone) => (Step::Telling(false), own()),
+            Some(prepared) => (Step::Polling, prepared.command.view().witnesses()),
+            None => (Step::Asking, own()),
+        };
+        self.begin(ctx, Delivery { recovering: Some(id), ..Delivery::new(txn_id, step, shards) });
     }
 
     /// As leader: resolves the transactions of a group that have been in doubt since the last look.
@@ -180,14 +243,17 @@ impl DecisionDelivery {
         let is_overdue =
             |&(txn_id, index): &_| index <= prepared_by && !group.is_renewed(txn_id, ctx.ticks);
         let overdue = tables().flat_map(|table| table.open()).filter(is_overdue).map(|it| it.0);
-        let slot = ctx.config.map.first_slot(id);
         for &txn_id in overdue.take(room).collect::<SortedSet<_>>().iter() {
-            let is_committed = planted(Bug::ParticipantAbortsAlone).then_some(false);
-            self.begin(ctx, txn_id, is_committed, vec![slot], None);
+            self.resolve(ctx, id, txn_id);
         }
-        let decided = tables().flat_map(|table| table.decided());
-        for (&txn_id, it) in decided.filter(|(_, it)| Some(it.index) <= decided_by).take(room) {
-            self.begin(ctx, txn_id, Some(true), it.participants.clone(), Some(UNACKNOWLEDGED));
+        let decided = group.store.buckets().iter().flat_map(|bucket| {
+            bucket.transactions().decided().iter().map(move |(&txn_id, it)| (bucket, txn_id, it))
+        });
+        for (bucket, txn_id, it) in decided.filter(|it| Some(it.2.index) <= decided_by).take(room) {
+            let decides = bucket.has_slot(txn_id.decider);
+            let keepers = vec![if decides { txn_id.decider } else { bucket.first_slot() }];
+            let telling = Delivery::new(txn_id, Step::Telling(true), it.participants.clone());
+            self.begin(ctx, Delivery { keepers, recovering: Some(id), ..telling });
         }
         ctx.counters.transactions_recovered += (self.open.len() - before) as u64;
         self.recover_orphans(ctx, id);
@@ -213,23 +279,37 @@ impl DecisionDelivery {
         let mut orphans: BTreeSet<_> = open
             .map(|it| it.0)
             .filter(|it| silent.contains(&(it.coordinator & NODE_BITS)))
+            .filter(|&it| !self.in_doubt.contains(&(id, it)))
             .collect();
-        let slot = config.map.first_slot(id);
-        for asked in self.open.values().filter(|it| it.shards.first() == Some(&slot)) {
+        for asked in self.open.values().filter(|it| it.recovering == Some(id)) {
             orphans.remove(&asked.txn_id);
         }
         for txn_id in orphans.into_iter().take(RECOVERED_MAX.saturating_sub(self.open.len())) {
-            self.begin(ctx, txn_id, None, vec![slot], None);
+            self.resolve(ctx, id, txn_id);
             ctx.counters.transactions_recovered += 1;
         }
     }
 }
 
 impl Delivery {
+    const fn new(txn_id: TransactionId, step: Step, shards: Vec<SlotId>) -> Self {
+        let keepers = Vec::new();
+        Self { txn_id, step, shards, unanswered: 0, keepers, recovering: None, deadline: 0 }
+    }
+
+    fn take_keepers(&mut self) -> impl Iterator<Item = (TransactionId, SlotId, u8)> {
+        let (txn_id, flags) = (self.txn_id, u8::from(self.recovering.is_some()) * UNACKNOWLEDGED);
+        self.keepers.drain(..).map(move |keeper| (txn_id, keeper, flags))
+    }
+
     fn task(&self, ctx: &Context, id: u64, shard: usize) -> Task {
-        let command = match self.is_committed {
-            Some(is_committed) => two_phase::finish(self.txn_id, self.shards[shard], is_committed),
-            None => two_phase::inquire(self.txn_id),
+        let (txn_id, slot) = (self.txn_id, self.shards[shard]);
+        let command = match self.step {
+            Step::Asking => two_phase::inquire(txn_id, txn_id.decider),
+            Step::Polling => two_phase::inquire(txn_id, slot),
+            Step::Deciding(true) => two_phase::commit(txn_id, &self.shards, None),
+            Step::Deciding(false) => two_phase::withdraw(txn_id),
+            Step::Telling(is_committed) => two_phase::finish(txn_id, slot, is_committed),
         };
         task(ctx, id, shard, command)
     }

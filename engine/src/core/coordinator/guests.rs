@@ -16,6 +16,11 @@ use crate::planted::{Bug, planted};
 /// All commands that wait in the pipeline go serially: another batch would end in the same way.
 pub(super) const WHOLE_RUN: usize = usize::MAX;
 
+/// Conflicts after which independent commands lock their keys before they fetch them, and after
+/// which they go serially.
+const UNLOCKED_CONFLICTS: u32 = 2;
+const INDEPENDENT_CONFLICTS_MAX: u32 = 6;
+
 impl Attempt {
     pub(super) fn has_guests(&self) -> bool {
         self.batch.iter().any(|command| command.is_guest)
@@ -50,6 +55,31 @@ impl Attempt {
             return work.queues.vacate(self.queue);
         }
         self.dismiss_guests(SHORT_RUN);
+        match self.needs_inquiry() {
+            true => self.begin_inquiry(work),
+            false => self.give_back(false, work),
+        }
+    }
+
+    /// After a conflict of independent commands. A lock set would not help, since the next batch
+    /// has other keys.
+    pub(super) fn retry_independent(&mut self, work: &mut Work<'_>) {
+        let (sharing, now) = (&mut work.queues.sharing, work.ctx.ticks);
+        // A batch that only reads keeps nobody from committing.
+        if self.stage != Stage::Verifying {
+            sharing.note_conflict(now);
+        }
+        let falls_apart = self.is_shared && sharing.is_contended(now);
+        let may_lock = self.stage != Stage::Verifying && !self.is_blind();
+        for command in &mut self.batch {
+            command.conflicts += 1;
+            command.locks_all |= may_lock && command.conflicts >= UNLOCKED_CONFLICTS;
+            if command.conflicts >= INDEPENDENT_CONFLICTS_MAX || self.stage == Stage::Verifying {
+                command.dismiss(SHORT_RUN);
+            } else if falls_apart {
+                command.dismiss(0);
+            }
+        }
         self.give_back(false, work);
     }
 

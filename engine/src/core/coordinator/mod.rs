@@ -8,7 +8,6 @@
 //! | `placement` | which queue a command or a run joins |
 //! | `guests` | how commands leave a batch that they only share |
 //! | `sharing` | the slow shards and the contention that batches have met |
-//! | `turnstile` | how the shared batches of several cores take turns |
 //! | `lock_pacing` | how a slow core leaves contended keys to others |
 //! | `shared_state` | what all attempts share |
 //! | `attempt`, `stages` | one attempt at a batch: its locks, and what follows a failure |
@@ -20,7 +19,8 @@
 //! | `short_passes`, `script_notes` | its scripts on the core's own thread |
 //! | `delegation/`, `in_flight` | a batch that another core executes |
 //! | `conclusion` | how it shows that a pass has read what its keys hold |
-//! | `commit` | its prepares and its decision |
+//! | `commit` | its prepares |
+//! | `decision` | its decision, where the prepares do not settle the outcome |
 //! | `one_phase` | its commit without those, if all its shards are in one log |
 //! | `recall` | the saved reply that takes the place of a refusal |
 //! | `timers` | what it does as time passes |
@@ -36,6 +36,7 @@ mod attempt;
 pub(super) mod batching;
 mod commit;
 mod conclusion;
+mod decision;
 mod decision_delivery;
 mod delegation;
 mod finisher;
@@ -51,7 +52,7 @@ mod node_queries;
 mod one_phase;
 mod own_reads;
 mod own_replicas;
-mod placement;
+pub(super) mod placement;
 mod plan;
 pub(super) mod queued;
 pub(super) mod queues;
@@ -64,7 +65,6 @@ mod sharing;
 mod short_passes;
 mod stages;
 mod timers;
-mod turnstile;
 mod waits;
 
 use std::collections::BTreeSet;
@@ -151,11 +151,17 @@ impl Coordinator {
         self.shared.decisions.commits()
     }
 
-    /// Whether an attempt waits for a verdict that it will pass on to the logs of other cores.
+    /// Whether an attempt waits for the votes on its final prepares.
+    pub(super) fn awaits_votes(&self) -> bool {
+        !self.attempts.is_empty() && self.attempts.values().any(|it| it.is_in_doubt)
+    }
+
+    /// Whether an attempt waits for votes or a verdict that it will pass on to the logs of other
+    /// cores.
     pub(super) fn decides_for_other_logs(&self, id: u64, ctx: &Context) -> bool {
         let is_elsewhere = |&slot| !ctx.groups.is_eager(ctx.config.map.group_of_slot(slot));
         self.attempts.get(&id).is_some_and(|it| {
-            matches!(it.stage, Stage::Deciding | Stage::Inquiring)
+            (it.is_in_doubt || matches!(it.stage, Stage::Deciding | Stage::Inquiring))
                 && it.participants.iter().any(is_elsewhere)
         })
     }
@@ -256,7 +262,8 @@ impl Core {
             if !batch.is_empty() {
                 *last_id += 1;
                 let id = *last_id;
-                let attempt = Attempt::new(id, (queue, queues.is_shared(queue)), batch, shared);
+                let txn_id = shared.new_id(batch[0].task.command.slot(), &self.ctx);
+                let attempt = Attempt::new(id, (queue, queues.is_shared(queue)), batch, txn_id);
                 attempts.insert(id, Box::new(attempt));
                 self.advance_attempt(id, |attempt, work| {
                     if !attempt.delegate(scripts, work) && !attempt.await_delegations(work) {

@@ -5,13 +5,16 @@ use crate::core::context::Context;
 use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::batching::{Names, is_slow, may_be_guest, may_share_queue, names};
 use crate::core::coordinator::queued::{QueueId, Queued};
-use crate::core::coordinator::queues::{Place, Queues};
+use crate::core::coordinator::queues::Place;
 use crate::request::Task;
 
-/// Commits for which a batch holds the turnstile.
-const TURN_COMMITS: usize = 4;
-/// Cores that are assumed to wait for it at most.
-const RIVALS_MAX: usize = 16;
+/// The queue of a run.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::core) struct RunPlace {
+    pub(in crate::core) queue: QueueId,
+    /// See [`Queued::is_independent`].
+    is_independent: bool,
+}
 
 impl Coordinator {
     /// Puts a single command into a queue, and returns that.
@@ -26,10 +29,12 @@ impl Coordinator {
             (queued.is_alone, queued.names) = (true, Names::new());
         }
         let may_share = || !queued.is_alone && may_be_guest(command, ctx) && !is_slow(command);
-        // One shard needs only one entry, which is not to wait for the batch before it.
-        let is_cheaper_shared = queued.groups.len() > 1
-            && is_worth_sharing(queues, 2 * queued.groups.len(), ctx)
-            && may_share();
+        // One shard needs only one entry, which is not to wait for the batch before it. But two or
+        // three whole groups would get half of all short transactions, each with a message of its
+        // own.
+        let spreads =
+            queued.groups.len() > 1 || (ctx.config.map.is_whole() && !ctx.is_on_one_group(command));
+        let is_cheaper_shared = spreads && !queues.sharing.is_contended(ctx.ticks) && may_share();
         let id = match (place, queues.find(&queued.names)) {
             (Place::Behind(id), _) if queues.exists(id) => id,
             (_, Some(id)) => id,
@@ -60,31 +65,39 @@ impl Coordinator {
         has(false) || (ctx.is_on_one_group(command) && has(true))
     }
 
-    /// The queue for a run; `None` if it is to go serially. `host` is its first script, or else its
+    /// Whether batches of independent commands have often met others lately.
+    pub(in crate::core) const fn is_contended(&self, ctx: &Context) -> bool {
+        self.queues.sharing.is_contended(ctx.ticks)
+    }
+
+    /// The place of a run; `None` if it is to go serially. `host` is its first script, or else its
     /// first transaction, or else its first command if that is on one group.
-    pub(in crate::core) fn queue_for_run(
+    pub(in crate::core) fn queue_for_run<'a>(
         &mut self,
         host: Option<&Command>,
-        count: usize,
+        run: impl Iterator<Item = &'a Command>,
         ctx: &Context,
-    ) -> Option<QueueId> {
+    ) -> Option<RunPlace> {
         if !self.has_room_for_guests(ctx) {
             return None;
         }
-        match host.and_then(|host| self.queues.find(&names(host, true, ctx))) {
-            Some(id) => Some(id),
-            None if host.is_some_and(|it| is_slow(it) || ctx.is_on_one_group(it)) => {
-                Some(self.queues.new_id())
-            }
-            None => is_worth_sharing(&self.queues, count, ctx).then(|| self.queues.shared()),
-        }
+        let of_host = host.and_then(|host| self.queues.find(&names(host, true, ctx)));
+        let is_independent =
+            of_host.is_none() && !host.is_some_and(|it| is_slow(it) || ctx.is_on_one_group(it));
+        let queue = match is_independent {
+            false => of_host,
+            true if !self.is_contended(ctx) => Some(self.queues.shared()),
+            // Short batches seldom meet by chance, and those on a hot key share its queue.
+            true => run.filter_map(|it| self.queues.find(&names(it, true, ctx))).min(),
+        };
+        Some(RunPlace { queue: queue.unwrap_or_else(|| self.queues.new_id()), is_independent })
     }
 
     /// Adds a command of a run to its queue. `is_coordinated`: alone it would join a queue too.
     #[inline]
     pub(in crate::core) fn add_to_run(
         &mut self,
-        queue: QueueId,
+        RunPlace { queue, is_independent }: RunPlace,
         task: Task,
         is_coordinated: bool,
         ctx: &Context,
@@ -93,10 +106,11 @@ impl Coordinator {
         let names =
             if queues.is_shared(queue) { Names::new() } else { names(&task.command, true, ctx) };
         let is_at_home = is_coordinated
+            && !is_independent
             && may_share_queue(&task.command)
             && (!queues.exists(queue) || queues.having(&names).any(|it| it == queue));
         let mut queued = Queued::new(task, names, ctx);
-        queued.is_guest = !is_at_home;
+        (queued.is_guest, queued.is_independent) = (!is_at_home, is_independent);
         queues.push(queue, queued);
     }
 
@@ -104,11 +118,4 @@ impl Coordinator {
     pub(super) const fn has_room_for_guests(&self, ctx: &Context) -> bool {
         self.queues.bytes() < ctx.config.inflight_bytes_max / 2
     }
-}
-
-/// Whether commands that would log so many entries alone are better off in the shared queue. Under
-/// contention that has to wait for the turns of all other cores.
-fn is_worth_sharing(queues: &Queues, entries: usize, ctx: &Context) -> bool {
-    !queues.sharing.is_contended(ctx.ticks)
-        || entries > TURN_COMMITS * ctx.config.map.cores().take(RIVALS_MAX).count()
 }

@@ -39,6 +39,8 @@ pub(super) struct Queued {
     /// It shares its batch with no other.
     pub(super) is_alone: bool,
     pub(super) is_guest: bool,
+    /// It is a guest without a script, in a queue that it has joined for several shards.
+    pub(super) is_independent: bool,
     /// A sibling has delegated it for a contended key, and it may need any shards.
     pub(super) is_from_sibling: bool,
     /// It goes back to its pipeline, where so many commands then go serially.
@@ -103,6 +105,7 @@ impl Queued {
         Box::new(Self {
             queue: QueueId(0),
             is_guest: false,
+            is_independent: false,
             is_from_sibling: false,
             leaves: None,
             names,

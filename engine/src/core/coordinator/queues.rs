@@ -216,7 +216,8 @@ impl Queues {
     pub(super) fn push(&mut self, id: QueueId, mut command: Box<Queued>) {
         let queue = self.queues.entry(id).or_default();
         if queue.is_shared {
-            (command.is_guest, command.names) = (true, Names::new());
+            (command.is_guest, command.is_independent) = (true, true);
+            command.names = Names::new();
         }
         for &name in &command.names {
             let entry = self.names.entry(name, |it| it.0 == name, |it| it.0);
@@ -328,7 +329,8 @@ impl Queues {
                 // Guests must not make a command fail again and again.
                 let has_failed = |it: &Queued| it.conflicts > 0 || it.refusal.is_some();
                 batch.first().is_none_or(|first| {
-                    fits && !next.is_alone && !(next.leaves_on_conflict() && has_failed(first))
+                    let is_new_guest = next.leaves_on_conflict() && next.conflicts == 0;
+                    fits && !next.is_alone && !(is_new_guest && has_failed(first))
                 })
             };
             let Some(mut next) = queue.commands.pop_front_if(fits) else { break };

@@ -240,7 +240,14 @@ impl Attempt {
             Some(pass) if pass.is_guess && pass.questions.iter().all(is_missing) => {
                 self.conclude(work);
             }
-            _ => {
+            guess => {
+                for (_, question) in guess.iter().flat_map(|pass| &pass.questions) {
+                    if let Question::Key(key, _) = question
+                        && let Some(found) = self.reading.known.get_mut(key)
+                    {
+                        found.was_misguessed = found.version > 0;
+                    }
+                }
                 self.cut_long_edits(work);
                 if self.batch.is_empty() {
                     self.give_back(false, work);

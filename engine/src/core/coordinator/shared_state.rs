@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use coracle_raft::GroupId;
 
 use crate::command::encoding::Op;
+use crate::command::transaction_id::TransactionId;
 use crate::core::context::Context;
 use crate::core::coordinator::batching::is_slow;
 use crate::core::coordinator::decision_delivery::DecisionDelivery;
@@ -14,7 +15,7 @@ use crate::core::coordinator::queued::Queued;
 use crate::core::coordinator::script_notes::{Note, ScriptNotes};
 use crate::sorted::SortedMap;
 use crate::store::stable_hash;
-use crate::{Job, NodeQuery, Publication, Token};
+use crate::{Job, NodeQuery, Publication, SlotId, Token};
 
 #[derive(Debug, Default)]
 pub(super) struct Shared {
@@ -47,6 +48,11 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    pub(super) fn new_id(&mut self, decider: SlotId, ctx: &Context) -> TransactionId {
+        self.txn_number = (self.txn_number + 1).max(ctx.clocks.wall().saturating_mul(1000));
+        TransactionId { number: self.txn_number, coordinator: self.name, decider }
+    }
+
     /// The first of `count` microseconds for `TIME`. Scripts use them as unique names, so a core
     /// repeats none, and begins at a random place in each millisecond, but not before `least_us`.
     pub(super) fn time_us(&mut self, wall: u64, least_us: u64, count: u64) -> u64 {

@@ -13,8 +13,6 @@ const PATIENCE_TICKS: u64 = 4;
 const MEMORY_TICKS: u64 = 40;
 /// Batches that must succeed to make up for one conflict.
 const CONFLICT_COST: u32 = 10;
-/// Batches that take turns before one tries without, however slow commits are.
-const TURNS_MIN: u32 = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
@@ -25,8 +23,6 @@ pub(super) struct Sharing {
     /// Successes that are still owed for conflicts.
     debt: u32,
     contended_until: u64,
-    /// Batches that are still to prolong that time.
-    turns_left: u32,
 }
 
 impl Sharing {
@@ -58,19 +54,14 @@ impl Sharing {
         }
     }
 
-    /// A batch that has held the turnstile does not show that the contention is over.
-    pub(super) const fn note_success(&mut self, had_turnstile: bool, now: u64) {
-        if !had_turnstile {
-            self.debt = self.debt.saturating_sub(1);
-        } else if self.turns_left > 0 {
-            (self.contended_until, self.turns_left) = (now + MEMORY_TICKS, self.turns_left - 1);
-        }
+    pub(super) const fn note_success(&mut self) {
+        self.debt = self.debt.saturating_sub(1);
     }
 
     /// One conflict now and then costs less than what avoids it.
     pub(super) fn note_conflict(&mut self, now: u64) {
-        if self.debt > CONFLICT_COST {
-            (self.contended_until, self.turns_left) = (now + MEMORY_TICKS, TURNS_MIN);
+        if self.debt >= CONFLICT_COST {
+            self.contended_until = now + MEMORY_TICKS;
         }
         self.debt = (self.debt + CONFLICT_COST).min(2 * CONFLICT_COST);
     }

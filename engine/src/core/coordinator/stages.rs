@@ -11,7 +11,7 @@ use crate::request::TaskOutcome;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     Locking,
-    /// It holds the turnstile.
+    /// It waits for its locks in all shards together, by its age.
     LockingAtOnce,
     Fetching,
     Evaluating,
@@ -22,7 +22,7 @@ pub(super) enum Stage {
     Applying,
     Preparing,
     Deciding,
-    /// The decision was not answered, and the deciding bucket is asked.
+    /// The decision or a final prepare was not answered, and the deciding bucket is asked.
     Inquiring,
     /// Its command is refused, unless its session has a reply.
     Recalling,

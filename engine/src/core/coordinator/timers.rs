@@ -42,12 +42,13 @@ impl Attempt {
             self.renew(work);
         }
         match self.stage {
-            Stage::Inquiring if self.unanswered == 0 => {
+            _ if self.must_inquire_again() => {
                 work.queues.vacate(self.queue);
                 self.inquire(work);
             }
             Stage::Deciding | Stage::Inquiring | Stage::Recalling if self.window.is_some() => {}
             _ if self.is_stalled(work.ctx.ticks) => self.end_stall(work),
+            _ if self.is_held_up(work.ctx) && self.needs_inquiry() => self.begin_inquiry(work),
             _ if self.is_held_up(work.ctx) => self.refuse(not_served(), work),
             _ if self.window.is_some() => self.tick_large(work),
             _ => {}
@@ -81,7 +82,7 @@ impl Attempt {
     fn is_held_up(&self, ctx: &Context) -> bool {
         self.is_stalled(ctx.ticks)
             || match self.stage {
-                Stage::Inquiring => self.unanswered == 0,
+                Stage::Inquiring => self.must_inquire_again(),
                 // Its requests wait for a new leader: to begin again would cost more.
                 _ if self.window.is_some() => false,
                 _ if self.waiter().is_some() && planted(Bug::ScriptWaitsForDeadShard) => false,

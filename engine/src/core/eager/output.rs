@@ -121,6 +121,9 @@ impl Core {
 
     #[inline(always)]
     fn withhold(&mut self, batch: BatchSeq, output: Output) {
+        if self.ctx.tally.deferrable_bytes > 0 && !output.is_acknowledgement() {
+            self.ctx.tally.deferrable_bytes = 0;
+        }
         self.withheld.push(batch, self.ctx.deadline(), output);
     }
 

@@ -21,6 +21,20 @@ pub(super) enum Output {
     Write(Box<Task>),
 }
 
+impl Output {
+    /// Whether it only says that an entry of its own is logged. It then gives no reason to hurry
+    /// with other entries.
+    pub(super) fn is_acknowledgement(&self) -> bool {
+        matches!(
+            self,
+            Self::Outcome(
+                Origin::Delivery { .. } | Origin::Forwarded { .. },
+                TaskOutcome::Done(Reply::Status("OK"))
+            )
+        )
+    }
+}
+
 #[derive(Debug)]
 struct Waiting {
     batch: BatchSeq,

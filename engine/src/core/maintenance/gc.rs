@@ -8,7 +8,7 @@
 //! Of most segments little is left when their turn comes: then the few values are looked up in the
 //! index and read one by one, which spares the disk the rest.
 
-use coracle_raft::{EntryKind, GroupId, LogLocation, Record};
+use coracle_raft::{EntryKind, GroupId, LogLocation, Payload, Record};
 
 use crate::ScanSegment;
 use crate::command::encoding::CommandView;
@@ -18,6 +18,7 @@ use crate::core::space::log_release;
 use crate::core::values::value_writer;
 use crate::group::turn::Waiter;
 use crate::store::{Bucket, Walk};
+use crate::values::bytes::checksummed;
 use crate::values::located::Wanted;
 use crate::values::record::ValueRecord;
 
@@ -227,7 +228,7 @@ fn has_few_values(ctx: &Context, segment: u64) -> bool {
 /// Writes once more what the index refers to in one record.
 fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
     // The key may be in another group since the split.
-    let mut move_value = |key: &[u8], payload| {
+    let mut move_value = |key: &[u8], at, payload: &dyn Fn() -> Payload| {
         let map = &ctx.config.map;
         let group = map.group_of(map.bucket_of_key(record.group(), key));
         if ctx.groups.contains(group) {
@@ -237,11 +238,15 @@ fn move_record(ctx: &mut Context, at: LogLocation, record: &Record) {
     match record {
         Record::Entry { entry, .. } if entry.kind == EntryKind::Command => {
             let Some(view) = CommandView::parse(entry.payload.bytes()) else { return };
-            view.keys().for_each(|key| move_value(key, &entry.payload));
+            view.own_keys().for_each(|key| move_value(key, at, &|| entry.payload.clone()));
+            for part in view.parts() {
+                let (at, payload) = (at.part(view.start_of(&part)), || checksummed(part.bytes()));
+                part.keys().for_each(|key| move_value(key, at, &payload));
+            }
         }
         Record::Value { payload, .. } => {
             let Some(moved) = ValueRecord::parse(payload.bytes()) else { return };
-            move_value(moved.key, payload);
+            move_value(moved.key, at, &|| payload.clone());
         }
         _ => {}
     }

@@ -1,6 +1,6 @@
 //! Completion of disk reads: checks each value, and hands it to its waiters.
 
-use coracle_raft::{EntryKind, Payload, Record};
+use coracle_raft::{Payload, Record};
 
 use crate::core::Core;
 use crate::core::context::Context;
@@ -18,9 +18,8 @@ impl Core {
         let payload = record.and_then(|record| {
             // A value stays where it is when its bucket goes to another group in a split.
             let whole = |group| ctx.config.map.parent_of(group).unwrap_or(group);
-            let payload =
-                payload_of(&record).filter(|_| whole(record.group()) == whole(open.group));
-            payload
+            located
+                .payload_in(&record, |group| whole(group) == whole(open.group))
                 .filter(|payload| open.wanted.slice(payload).is_some())
                 .cloned()
                 .ok_or_else(|| format!("{} holds something else", located.location))
@@ -64,17 +63,10 @@ fn value_there(ctx: &mut Context, open: &Open, payload: &Payload) {
                 ctx.groups[group].sender.value_read(to, located.location, payload.clone());
                 ctx.groups.mark(group);
             }
-            Waiter::Gc => value_writer::move_value(ctx, group, key, located.location, payload),
+            Waiter::Gc => {
+                value_writer::move_value(ctx, group, key, located.location, &|| payload.clone());
+            }
             Waiter::Peer(..) | Waiter::Check => {}
         }
-    }
-}
-
-/// The payload of a record that can hold a value.
-fn payload_of(record: &Record) -> Option<&Payload> {
-    match record {
-        Record::Entry { entry, .. } if entry.kind == EntryKind::Command => Some(&entry.payload),
-        Record::Value { payload, .. } => Some(payload),
-        _ => None,
     }
 }

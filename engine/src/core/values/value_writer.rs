@@ -28,12 +28,12 @@ pub(in crate::core) fn move_value(
     id: GroupId,
     key: &[u8],
     at: LogLocation,
-    record: &Payload,
+    record: &dyn Fn() -> Payload,
 ) {
     let Some(bucket) = ctx.groups[id].store.bucket(SlotId::of_key(key)) else { return };
     let Some(item) = bucket.peek(key) else { return };
     let is_there = item.value().located().is_some_and(|located| located.location == at);
-    let Some(value) = is_there.then(|| item.slice(record)).flatten() else { return };
+    let Some(value) = is_there.then(|| item.slice(&record())).flatten() else { return };
     let (bucket, payload) = (bucket.id, item.to_record(bucket.id, value.bytes()));
     ctx.counters.moved_bytes += value.bytes().len() as u64;
     let from = OldValue::Log(at);

@@ -9,12 +9,12 @@ use std::mem;
 use coracle_raft::{LogIndex, LogLocation, LogPosition};
 
 use crate::command::encoding::{CommandView, Op};
-use crate::command::two_phase::RECEIPTS;
+use crate::command::two_phase::{RECEIPTS, Vote};
 use crate::command::{Command, client_id};
 use crate::execute::log_command::LogCommand;
 use crate::execute::values::{FOREIGN_SLOT, Values};
 use crate::group::Group;
-use crate::group::apply::shares::shares;
+use crate::group::apply::shares::{Share, shares};
 use crate::group::backlog::Committed;
 use crate::group::blocked::missing_values::MissingValue;
 use crate::group::blocked::{Arrived, BlockedStep};
@@ -25,7 +25,7 @@ use crate::reply::ErrorKinds;
 use crate::request::{Origin, Outbox, Requester, TaskOutcome};
 use crate::store::{DropQueue, LogClock, PREFETCHED_KEYS, Prefetch};
 use crate::values::located::{Fetched, NOT_FETCHED, Wanted};
-use crate::{Database, EventName, Reply, execute};
+use crate::{Database, EventName, FeatureLevel, Reply, execute};
 
 /// Entries applied by one group in one turn.
 const APPLY_ENTRIES_PER_TURN: usize = 2048;
@@ -120,8 +120,11 @@ impl Group {
         let Some(command) = command.expect("a replica stops before an unknown entry") else {
             return;
         };
-        let location = self.backlog.locations().get(position).filter(|_| !is_fetched);
         let view = command.view();
+        // The checkpoints of earlier levels have no locations of parts.
+        let may_locate = || !view.has_parts() || turn.map.level() >= FeatureLevel::V8;
+        let location =
+            self.backlog.locations().get(position).filter(|_| !is_fetched && may_locate());
         let before = self.store.clock();
         let mut clock = clock_with(before, &view);
         if planted(Bug::ExpiryByWallClock) {
@@ -165,12 +168,19 @@ impl Group {
             _ => {}
         }
         if view.op.is_two_phase() && view.op != Op::Decide {
-            for (bucket, command) in shares(&self.store, &command, |it| self.blocked.holds(it)) {
-                self.write_in_order(bucket, command, (index, None), [before, clock], None, turn);
+            let mut requester = requester;
+            for Share { bucket, command, start } in
+                shares(&self.store, &command, self.blocked.buckets())
+            {
+                let voter = requester.take_if(|_| command.view().is_final_prepare());
+                let at = (index, location.zip(start).map(|(entry, start)| entry.part(start)));
+                self.write_in_order(bucket, command, at, [before, clock], voter, turn);
             }
             // All others were answered at commit.
             if let Some(requester) = requester {
-                turn.out.reply(requester.origin, Reply::OK);
+                let lacks_witness = view.is_final_prepare();
+                let vote = if lacks_witness { Vote::Late { floor: 0 } } else { Vote::Yes };
+                turn.out.reply(requester.origin, vote.into_reply());
             }
             return self.leave_receipts(&view, index, clock, turn);
         }
@@ -322,8 +332,11 @@ impl Group {
         }
         let mut values = Values::of_replica(turn.cache, &self.raft, fetched);
         let mut kinds = ErrorKinds::default();
-        if view.op == Op::Finish {
-            self.locks.note_finish(&self.store.buckets()[bucket], view, index);
+        if view.op.is_two_phase() {
+            values.log_base = self.compaction.purged().max(self.raft.base().index);
+            if view.op == Op::Finish {
+                self.locks.note_finish(&self.store.buckets()[bucket], view, index);
+            }
         }
         turn.polls.note_write(&self.store.buckets()[bucket], view);
         mem::swap(&mut values.events, turn.events);
@@ -339,6 +352,7 @@ impl Group {
         turn.tally.work += work;
         if view.op.is_two_phase() || view.op.is_sweep() {
             self.locks.note_change();
+            self.backups.note_outcomes(&self.store.buckets()[bucket]);
         }
         if let Some(requester) = requester {
             turn.tally.lookups += lookups;

@@ -6,7 +6,8 @@ use ahash::RandomState;
 use coracle_raft::{LogIndex, Term};
 
 use crate::backup::bucket_view::{BucketView, Reading};
-use crate::store::{LiveBytes, LogClock};
+use crate::command::transaction_id::TransactionId;
+use crate::store::{Bucket, LiveBytes, LogClock};
 
 /// The state that backups have in a group.
 #[derive(Debug)]
@@ -31,6 +32,9 @@ struct View {
     buckets: Vec<(usize, BucketView)>,
     reading: Option<Reading>,
     live: LiveBytes,
+    /// The transactions that it is to decide after final prepares, and whether each has been
+    /// committed since, once that is known.
+    outcomes: Vec<(TransactionId, Option<bool>)>,
     /// By the boot clock.
     used_at_ms: u64,
 }
@@ -49,6 +53,20 @@ impl Backups {
 
     pub(super) const fn note_write(&mut self, index: LogIndex) {
         self.last_write = index;
+    }
+
+    /// Notes what an entry of a transaction has done in a bucket. Its decision is soon forgotten.
+    #[inline]
+    pub(super) fn note_outcomes(&mut self, bucket: &Bucket) {
+        let table = bucket.transactions();
+        for (txn_id, outcome) in self.views.iter_mut().flat_map(|view| &mut view.outcomes) {
+            if outcome.is_none()
+                && bucket.has_slot(txn_id.decider)
+                && !table.prepared().contains_key(txn_id)
+            {
+                *outcome = Some(table.decided().contains_key(txn_id));
+            }
+        }
     }
 
     pub(crate) const fn is_paused(&self) -> bool {

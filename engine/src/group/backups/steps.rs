@@ -9,7 +9,7 @@ use coracle_raft::{LogIndex, Term};
 
 use crate::Reply;
 use crate::backup::bucket_view::{BucketView, Reading};
-use crate::backup::view_head::decode_ids;
+use crate::backup::view_head::{decode_ids, encode_ids, votes_of};
 use crate::backup::wire::{integer, lost};
 use crate::backup::{BucketHead, ShardClock, ViewHead};
 use crate::command::backup::Step;
@@ -89,6 +89,16 @@ impl Group {
             Some((Step::Keep, _)) => {
                 found.inspect(|&found| self.backups.views[found].used_at_ms = turn.clocks.boot);
                 Reply::count(self.store.totals().data)
+            }
+            Some((Step::Outcomes, _)) => {
+                let Some(View { outcomes, .. }) = found.map(|it| &self.backups.views[it]) else {
+                    return turn.out.reply(task.origin, lost("the view has ended"));
+                };
+                if outcomes.iter().any(|(_, outcome)| outcome.is_none()) {
+                    return self.hold_read(task, turn);
+                }
+                let committed = outcomes.iter().filter(|(_, outcome)| *outcome == Some(true));
+                Reply::Bulk(encode_ids(&Vec::from_iter(committed.map(|it| it.0))))
             }
             Some((Step::End, _)) => {
                 self.end_views(|it| it.name == name, turn.drops);
@@ -174,12 +184,14 @@ impl Group {
             clock: ShardClock { log_ms: clock.log, ahead_ms: clock.ahead },
             buckets: buckets.iter().map(BucketHead::of).collect(),
             decided: decided.collect(),
+            votes: buckets.iter().flat_map(votes_of).collect(),
         };
+        let outcomes = head.undecided().map(|(txn_id, _)| (txn_id, None)).collect();
         let live = LiveBytes::sum(buckets.iter().map(|it| it.live()));
         let begin = |at| (at, self.store.change(at, |bucket| BucketView::new(bucket, index)));
         let (buckets, used_at_ms) = (indexes.map(begin).collect(), turn.clocks.boot);
         let (at, reading) = ((index, clock), None);
-        self.backups.views.push(View { name, at, buckets, reading, live, used_at_ms });
+        self.backups.views.push(View { name, at, buckets, reading, live, outcomes, used_at_ms });
         head.to_reply()
     }
 

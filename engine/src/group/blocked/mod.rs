@@ -122,7 +122,12 @@ impl BlockedBuckets {
 
     /// One of the waiting buckets.
     pub(crate) fn any(&self) -> Option<usize> {
-        self.lines.keys().next().copied()
+        self.buckets().next()
+    }
+
+    /// All that wait.
+    pub(crate) fn buckets(&self) -> impl Iterator<Item = usize> + use<'_> {
+        self.lines.keys().copied()
     }
 
     /// The oldest entry that any bucket waits with.

@@ -119,6 +119,11 @@ impl Compaction {
         self.purged = self.purged.max(index);
     }
 
+    /// The entry after which the log on disk starts.
+    pub(super) const fn purged(&self) -> LogIndex {
+        self.purged
+    }
+
     /// Where the log on disk starts, if that is after Raft's `base` and is applied.
     pub(super) fn purge_due(&self, base: LogIndex, applied: LogIndex) -> Option<LogIndex> {
         Some(self.purged).filter(|&purged| purged > base && purged <= applied)

@@ -27,7 +27,7 @@ use crate::group::reads::WaitingReads;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
 use crate::sorted::SortedMap;
-use crate::store::{Bucket, Lock};
+use crate::store::{Bucket, Lock, LockedKey};
 
 /// Commits after which the versions of their previews still count.
 const FINISHED_MAX: usize = 16;
@@ -49,7 +49,7 @@ pub(crate) struct Locks {
     /// This replica leads in this term, and knows all locks of earlier ones.
     known_in: Option<Term>,
     /// The keys of prepares that are not applied. Nothing may depend on their order.
-    claims: HashMap<Box<[u8]>, Lock, RandomState>,
+    claims: HashMap<LockedKey, Lock, RandomState>,
     /// Entries that release locks and are not applied. What is appended now finds those keys free.
     /// The first and the last of each transaction.
     releases: BTreeMap<TransactionId, (LogIndex, LogIndex)>,

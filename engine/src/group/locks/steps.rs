@@ -20,6 +20,9 @@ use crate::{Reply, SlotId, Via};
 
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
 const TABLE_BYTES_MAX: usize = 64 << 20;
+/// How long after a transaction has begun the prepares of younger ones wait for its locks. They
+/// have locks elsewhere meanwhile, so they must not wait for one that is in doubt.
+const PRECEDENCE_MS: u64 = 250;
 /// Memory that an empty table of claims may keep.
 const CLAIMS_KEPT_BYTES: usize = 16 << 10;
 
@@ -39,7 +42,7 @@ impl Group {
         }
         let is_locked = match task.command.op() {
             Op::Apply | Op::Prepare | Op::Stage => {
-                return self.vote(&task.command.view(), self.now(clocks));
+                return self.vote(&task.command.view(), clocks);
             }
             _ if !self.has_locks() => false,
             _ if planted(Bug::WriteIgnoresLock) => false,
@@ -76,8 +79,8 @@ impl Group {
         self.locks.known_in == Some(self.raft.term())
     }
 
-    fn vote(&self, view: &CommandView<'_>, now: LogClock) -> Admission {
-        let (own, mut floor) = (view.txn_id(), 0);
+    fn vote(&self, view: &CommandView<'_>, clocks: &Clocks) -> Admission {
+        let (own, mut floor, now) = (view.txn_id(), 0, self.now(clocks));
         let is_piece = view.op == Op::Stage;
         let is_first = match is_piece {
             true => view.piece() == 1,
@@ -88,8 +91,14 @@ impl Group {
         let mut must_wait = is_first && self.locks.commands.iter().any(is_flush);
         // Without locks, an entry that takes none has nothing to ask of its keys.
         let are_asked = is_first || self.has_locks();
+        let mut is_behind_older = false;
         for key in are_asked.then(|| view.keys()).into_iter().flatten() {
-            must_wait |= self.holder(key).is_some_and(|holder| Some(holder) != own);
+            match self.held_lock(key).filter(|lock| Some(lock.txn_id) != own) {
+                Some(lock) if is_first && !is_piece && precedes(lock, own, clocks) => {
+                    is_behind_older = true;
+                }
+                other => must_wait |= other.is_some(),
+            }
             if is_first
                 && !is_piece
                 && let Some(bucket) = self.store.bucket(SlotId::of_key(key))
@@ -103,7 +112,7 @@ impl Group {
         }
         let is_late = own.is_some_and(|own| own.number <= floor);
         let may_wait = own.is_none() || ((is_first || is_piece) && view.flags & WAITS != 0);
-        if must_wait && may_wait && !is_late {
+        if !is_late && if must_wait { may_wait } else { is_behind_older } {
             Admission::Waits
         } else if must_wait || is_late || !self.conditions_hold(view, now) {
             Admission::Refused(Vote::No { floor }.into_reply())
@@ -120,7 +129,11 @@ impl Group {
 
     /// The transaction that has a key at the end of the log.
     pub(in crate::group) fn holder(&self, key: &[u8]) -> Option<TransactionId> {
-        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.txn_id)
+        self.held_lock(key).map(|lock| lock.txn_id)
+    }
+
+    fn held_lock(&self, key: &[u8]) -> Option<Lock> {
+        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock))
     }
 
     /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
@@ -276,4 +289,13 @@ impl Group {
         self.guards.note_released();
         mem::take(&mut self.locks.commands)
     }
+}
+
+/// Whether a prepare may wait for a lock, whatever it holds in other shards. The owner then waits
+/// only for still older ones, so there is no deadlock.
+fn precedes(lock: Lock, own: Option<TransactionId>, clocks: &Clocks) -> bool {
+    (Some(lock.txn_id) < own || planted(Bug::OlderPrepareWaits))
+        && (lock.piece == 0 && !lock.may_wait)
+        && lock.txn_id.began_ms().abs_diff(clocks.wall()) <= PRECEDENCE_MS
+        && !planted(Bug::YoungerPrepareRefused)
 }

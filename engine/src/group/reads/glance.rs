@@ -48,7 +48,7 @@ impl Group {
         }
         let mut values = Values::of_replica(cache, &self.raft, &fetched);
         let seed = !seed ^ now.log.rotate_left(32);
-        let occasion = Occasion { now, seed, is_local: true, previews: &[] };
+        let occasion = Occasion { now, seed, is_local: true, is_tentative: false, previews: &[] };
         let reply = match read(&self.store, &mut values, view, occasion) {
             Ok(reply) => Ok(reply),
             Err(ReadBlocked::Cold(partial)) => Err(Box::new(partial)),

@@ -123,7 +123,15 @@ impl Group {
                 continue;
             }
             let view = task.command.view();
-            if self.shows_unsynced(&view) {
+            let is_local = match task.origin {
+                Origin::Forwarded { from, .. } => from.node == self.raft.node(),
+                _ => true,
+            };
+            let is_unsynced = self.shows_unsynced(&view);
+            // A sibling fails with this core, and what it does with the keys waits for this log.
+            let is_sibling = is_local && matches!(task.origin, Origin::Forwarded { .. });
+            let is_tentative = is_unsynced && is_sibling && view.is_checked_later();
+            if is_unsynced && !is_tentative {
                 task.follows = APPLIED;
             }
             let fetched = Fetched::new();
@@ -132,11 +140,8 @@ impl Group {
                 scan::read(&self.store, |bucket| self.blocked.holds(bucket), &view, now)
             } else {
                 let seed = turn.tally.reads_served ^ now.log.rotate_left(32);
-                let is_local = match task.origin {
-                    Origin::Forwarded { from, .. } => from.node == self.raft.node(),
-                    _ => true,
-                };
-                let occasion = Occasion { now, seed, is_local, previews: &previews };
+                let is_tentative = is_tentative && !planted(Bug::TentativeFetchTrusted);
+                let occasion = Occasion { now, seed, is_local, is_tentative, previews: &previews };
                 read::read(&self.store, &mut values, &view, occasion)
             };
             // Otherwise the read is executed again. The controller's keys are no client's.

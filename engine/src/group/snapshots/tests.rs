@@ -60,6 +60,7 @@ fn with_transfer(test: impl FnOnce(&mut SnapshotSender, &mut Source<'_>, &mut Tu
         commits: &Default::default(),
         mode: Drain::All,
         log: &mut OpenBatch {
+            has_many_shards: false,
             log: &mut crate::testing::Nowhere,
             number: BatchSeq::default(),
             count: 0,

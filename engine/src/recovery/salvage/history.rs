@@ -10,7 +10,8 @@ use coracle_raft::{GroupId, LogIndex};
 use super::report::{KEYS_MAX, Reason, Transaction};
 use crate::command::encoding::{CommandView, Op};
 use crate::command::transaction_id::{TransactionId, decode_slots};
-use crate::command::two_phase::{COMMIT, WAITS};
+use crate::command::two_phase::{COMMIT, LOCKS_AHEAD, WAITS, WITHDRAWS};
+use crate::planted::{Bug, planted};
 use crate::store::Store;
 use crate::{ClusterMap, SlotId};
 
@@ -34,6 +35,10 @@ struct Trace {
     prepared: Option<LogIndex>,
     /// That entry is in the log, and not only in a snapshot.
     is_logged: bool,
+    /// It is final, so an inquiry does not end it.
+    is_final: bool,
+    /// Its witness has it at the end of the log, without an outcome.
+    has_vote: bool,
     /// The first entry with an outcome.
     ended: Option<LogIndex>,
     is_committed: bool,
@@ -57,7 +62,7 @@ impl Trace {
 #[derive(Debug, Default)]
 struct Traces {
     shards: Vec<(GroupId, Trace)>,
-    /// Known if the deciding bucket has been asked to commit.
+    /// Known if the deciding bucket has a final prepare, or has been asked to commit.
     participants: Option<Vec<SlotId>>,
     /// Some of the keys that it changes.
     keys: Vec<Box<[u8]>>,
@@ -82,6 +87,14 @@ impl Traces {
         self.shards.iter().filter_map(|(id, trace)| Some((*id, trace.committed()?)))
     }
 
+    /// Whether all witnesses have their prepares, so that its client may have had its reply.
+    fn has_all_votes(&self, decider: GroupId) -> bool {
+        let count = self.shards.iter().filter(|(_, it)| it.has_vote).count();
+        self.get(decider).is_some_and(|it| it.has_vote)
+            && self.participants.as_ref().is_some_and(|all| all.len() == count)
+            && !planted(Bug::SalvageSkipsUndecided)
+    }
+
     fn prepares(&self) -> impl Iterator<Item = (GroupId, LogIndex, &Trace)> {
         self.shards.iter().filter_map(|(id, trace)| Some((*id, trace.prepared?, trace)))
     }
@@ -98,14 +111,24 @@ impl History {
         let commits = view.flags & COMMIT != 0;
         match (view.op, view.txn_id()) {
             (Op::Forget, _) => {
-                for txn_id in view.args().filter_map(TransactionId::decode) {
+                for (txn_id, _) in view.forgotten() {
                     self.note_end(shard, index, txn_id, true);
                 }
             }
             (Op::Prepare | Op::Stage, Some(txn_id)) => {
                 self.note_prepare(shard, index, txn_id, view, true);
+                if view.is_final_prepare() && view.slot == txn_id.decider {
+                    self.transactions.entry(txn_id).or_default().participants =
+                        Some(view.witnesses());
+                }
             }
             (Op::Finish, Some(txn_id)) => drop(self.note_end(shard, index, txn_id, commits)),
+            (Op::Decide, Some(txn_id)) if view.flags & (COMMIT | WITHDRAWS) == 0 => {
+                let trace = self.transactions.entry(txn_id).or_default().of(shard);
+                if trace.prepared.is_some_and(|it| it < index) && !trace.is_final {
+                    trace.ended.get_or_insert(index);
+                }
+            }
             // The bucket may have refused it. If not, the decision is still in its table, or a
             // later entry forgets it.
             (Op::Decide, Some(txn_id)) => {
@@ -135,7 +158,24 @@ impl History {
             }
             for (&txn_id, it) in table.decided() {
                 let traces = self.note_end(shard, it.index, txn_id, true);
-                traces.participants = Some(it.participants.clone());
+                if bucket.has_slot(txn_id.decider) {
+                    traces.participants = Some(it.participants.clone());
+                }
+            }
+        }
+    }
+
+    /// Notes the final prepares that are left when the whole log is applied.
+    pub(super) fn note_votes(&mut self, shard: GroupId, store: &Store) {
+        for bucket in store.buckets() {
+            for (&txn_id, it) in
+                bucket.transactions().prepared().iter().filter(|it| it.1.is_final())
+            {
+                let traces = self.transactions.entry(txn_id).or_default();
+                traces.of(shard).has_vote = true;
+                if bucket.has_slot(txn_id.decider) {
+                    traces.participants = Some(it.command.view().witnesses());
+                }
             }
         }
     }
@@ -156,12 +196,14 @@ impl History {
         view: &CommandView<'_>,
         is_logged: bool,
     ) {
-        if view.flags & WAITS != 0 && view.parts().all(|part| part.op == Op::Exists) {
+        if view.flags & (WAITS | LOCKS_AHEAD) != 0 && view.parts().all(|part| part.op == Op::Exists)
+        {
             return;
         }
         let traces = self.transactions.entry(txn_id).or_default();
         let trace = traces.of(shard);
         (trace.prepared, trace.is_logged) = (Some(index), trace.is_logged || is_logged);
+        trace.is_final |= view.is_final_prepare();
         for part in view.parts().filter(|part| !matches!(part.op, Op::Unchanged | Op::Exists)) {
             if !traces.has_more_keys && !traces.keys.iter().any(|key| **key == *part.key()) {
                 match traces.keys.len() < KEYS_MAX {
@@ -186,8 +228,10 @@ impl History {
         traces
     }
 
-    pub(super) fn is_committed(&self, txn_id: TransactionId) -> bool {
-        self.transactions.get(&txn_id).is_some_and(|it| it.commits().next().is_some())
+    pub(super) fn is_committed(&self, txn_id: TransactionId, map: &ClusterMap) -> bool {
+        let decider = map.group_of_slot(txn_id.decider);
+        let traces = self.transactions.get(&txn_id);
+        traces.is_some_and(|it| it.commits().next().is_some() || it.has_all_votes(decider))
     }
 
     /// The transactions that are `open` at the end of a log, and those that may be torn. `coverage`
@@ -201,14 +245,18 @@ impl History {
         let order = Order::of(self, coverage);
         self.transactions.iter().filter_map(move |(txn_id, traces)| {
             let (decider, was_open) = (map.group_of_slot(txn_id.decider), open.contains(txn_id));
-            let mut witnesses = traces.commits().map(|(shard, _)| shard);
-            let witness = traces.commits().map(|it| it.0).find(|&it| it == decider);
-            let (reason, doubted) = match witness.or_else(|| witnesses.next()) {
+            let nearest = traces.commits().map(|it| it.0).min_by_key(|&it| it != decider);
+            let (reason, doubted) = match nearest {
                 Some(shard) => (Reason::Committed(shard), order.lacking(map, decider, traces)),
                 None if !was_open => return None,
+                None if traces.has_all_votes(decider) => {
+                    (Reason::Prepared, order.lacking(map, decider, traces))
+                }
                 None => match traces.shards.iter().find(|(_, trace)| trace.is_aborted()) {
-                    Some(&(shard, _)) => (Reason::Aborted(shard), order.hiding(decider, traces)),
-                    None => (Reason::Undecided, order.hiding(decider, traces)),
+                    Some(&(shard, _)) => {
+                        (Reason::Aborted(shard), order.hiding(map, decider, traces))
+                    }
+                    None => (Reason::Undecided, order.hiding(map, decider, traces)),
                 },
             };
             (was_open || !doubted.is_empty()).then(|| Transaction {
@@ -287,14 +335,18 @@ impl Order {
     }
 
     /// The shards that may have committed a transaction without a trace of that.
-    fn hiding(&self, decider: GroupId, traces: &Traces) -> Vec<GroupId> {
+    fn hiding(&self, map: &ClusterMap, decider: GroupId, traces: &Traces) -> Vec<GroupId> {
         let is_complete = |shard| self.coverage(shard).is_complete;
         // A transaction that has only taken locks shows no prepare, so it names no participant.
         let has_complete_participant = traces.prepares().any(|(shard, ..)| is_complete(shard))
             || self.shards().all(is_complete);
         // A decision is forgotten only when all participants have committed the outcome.
         if is_complete(decider) && has_complete_participant {
-            return Vec::new();
+            // Witnesses commit before the deciding bucket knows, but keep their decisions so long.
+            let is_undecided = traces.get(decider).is_some_and(|it| it.has_vote);
+            let witnesses = traces.participants.iter().flatten().filter(|_| is_undecided);
+            let shards = witnesses.map(|&it| map.group_of_slot(it));
+            return shards.filter(|&it| self.coverage(it).has_gaps).collect();
         }
         let may_hide = |&shard: &GroupId| {
             let coverage = self.coverage(shard);

@@ -157,7 +157,7 @@ impl Salvage {
         for (id, shard) in self.shards {
             let is_doubted = !shard.coverage.is_complete && self.map.replicas(id).count() == 1;
             report.doubted_shards.extend(is_doubted.then_some(id));
-            report.shards.push(shard.finish(&self.history, take)?);
+            report.shards.push(shard.finish((&self.history, &self.map), take)?);
         }
         Ok(report)
     }

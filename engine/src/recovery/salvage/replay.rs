@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ahash::RandomState;
-use coracle_raft::{EntryKind, GroupId, LogIndex, LogLocation, LogPosition, Payload, Record};
+use coracle_raft::{EntryKind, GroupId, LogIndex, LogLocation, LogPosition, Payload};
 
 use super::history::History;
 use super::logs::{Logs, ReadRecord};
@@ -130,6 +130,7 @@ impl Replay {
         }
         self.time_ms = self.time_ms.max(self.store.clock().wall());
         history.note_tables(self.group, &self.store);
+        history.note_votes(self.group, &self.store);
         start
     }
 
@@ -184,8 +185,8 @@ impl Replay {
     }
 
     fn apply_shares(&mut self, index: LogIndex, command: &Command) {
-        for (bucket, share) in shares(&self.store, command, |_| false) {
-            self.execute(bucket, index, &share, None, &mut |_, _| None);
+        for share in shares(&self.store, command, std::iter::empty()) {
+            self.execute(share.bucket, index, &share.command, None, &mut |_, _| None);
         }
     }
 
@@ -298,12 +299,9 @@ impl Replay {
     fn load(&self, wanted: &Wanted, read: &mut ReadRecord<'_>) -> Option<Payload> {
         let source = self.sources[self.store.index_of_slot(SlotId::of_key(&wanted.key))?];
         let is_own = |group| group == self.group || group == self.parent;
-        let payload = match read(source, wanted.located.location)? {
-            Record::Entry { group, entry } if is_own(group) => entry.payload,
-            Record::Value { group, payload } if is_own(group) => payload,
-            _ => return None,
-        };
-        wanted.slice(&payload).is_some().then_some(payload)
+        let record = read(source, wanted.located.location)?;
+        let payload = wanted.located.payload_in(&record, is_own)?;
+        wanted.slice(payload).is_some().then(|| payload.clone())
     }
 
     /// The value of an item, in memory; `None` if it is unreadable.

@@ -107,6 +107,8 @@ pub struct Transaction {
 pub enum Reason {
     /// This shard has committed it.
     Committed(GroupId),
+    /// All its shards have final prepares, and none an outcome. So it is committed.
+    Prepared,
     /// This shard has aborted it, and none has committed it.
     Aborted(GroupId),
     /// No shard shows an outcome, so it is aborted.

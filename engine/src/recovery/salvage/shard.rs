@@ -281,12 +281,12 @@ impl Shard {
     /// Ends those transactions, and gives out their keys.
     pub(super) fn finish<E>(
         mut self,
-        history: &History,
+        (history, map): (&History, &ClusterMap),
         take: &mut TakeRecord<'_, E>,
     ) -> Result<report::Shard, E> {
         let index = self.report.end.index.next();
         for txn_id in self.open() {
-            self.locked.finish(index, txn_id, history.is_committed(txn_id));
+            self.locked.finish(index, txn_id, history.is_committed(txn_id, map));
         }
         let (clock, buckets) = (self.locked.clock(), self.locked.store.buckets().iter());
         let items: Vec<_> = buckets.flat_map(Bucket::items).cloned().collect();

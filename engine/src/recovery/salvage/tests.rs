@@ -326,6 +326,13 @@ fn steps(shard: usize, words: &str) -> Vec<Command> {
         match name {
             "lock" => two_phase::prepare(txn_id, WAITS, &[two_phase::lock(key.as_bytes())]),
             "prepare" => two_phase::prepare(txn_id, 0, &[command(&format!("SET {key} {number}"))]),
+            "final" => {
+                let named =
+                    if shard == 0 { vec![slot(0), slot(1), slot(2)] } else { vec![slot(0)] };
+                let parts = [command(&format!("SET {key} {number}"))];
+                two_phase::final_prepare(txn_id, 0, (slot(shard), &named), &parts)
+            }
+            "withdraw" => two_phase::withdraw(txn_id),
             "wait" => two_phase::prepare(txn_id, WAITS, &[command(&format!("SET {key} {number}"))]),
             // Together they write the number of the transaction, each in one of the keys.
             "first" | "second" => {
@@ -341,9 +348,9 @@ fn steps(shard: usize, words: &str) -> Vec<Command> {
             }
             "piece" => two_phase::finish_piece(txn_id, slot(shard), 2),
             "decide" => two_phase::commit(txn_id, &[slot(1), slot(2)], None),
-            "inquire" => two_phase::inquire(txn_id),
+            "inquire" => two_phase::inquire(txn_id, slot(shard)),
             "commit" | "abort" => two_phase::finish(txn_id, slot(shard), name == "commit"),
-            "forget" => two_phase::forget(&[txn_id], 0),
+            "forget" => two_phase::forget(&[(txn_id, slot(shard))], 0),
             "set" => command(&format!("SET {key} later")),
             _ => panic!("{word}"),
         }
@@ -368,6 +375,7 @@ fn verdicts(report: &Report) -> String {
         let reason = match it.reason {
             Reason::Committed(by) => format!("committed by {}", by.get()),
             Reason::Aborted(by) => format!("aborted by {}", by.get()),
+            Reason::Prepared => "prepared".to_owned(),
             Reason::Undecided => "undecided".to_owned(),
         };
         let doubted: Vec<_> = it.doubted.iter().map(|shard| shard.get()).collect();
@@ -397,6 +405,35 @@ fn with_a_majority_the_deciding_bucket_is_right() {
     for &(logs, keys, want) in cases {
         let (found, report) = salvage(&[node_with(1, logs), node_with(2, logs)]);
         assert_eq!((&*found, &*verdicts(&report)), (keys, want), "{logs:?}");
+    }
+}
+
+/// With two nodes the shards are complete.
+#[test]
+fn final_prepares_commit_if_all_are_there() {
+    let cases = [
+        (2, ["final", "final", "final"], ALL, "open, prepared []"),
+        (2, ["final inquire |", "lock final inquire", "final |"], ALL, "open, prepared []"),
+        (2, ["final inquire", "final commit |", "final"], ALL, "open, committed by 1 []"),
+        (2, ["final commit", "final commit forget |", "final"], ALL, "open, committed by 0 []"),
+        (2, ["final", "final", ""], "", "open, undecided []"),
+        (2, ["final", "final", "lock"], "", "open, undecided []"),
+        (2, ["final", "final", "inquire final"], "", "open, undecided []"),
+        (2, ["final withdraw", "final", "final"], "", "open, aborted by 0 []"),
+        (1, ["final", "final", "final"], ALL, "open, prepared []"),
+        (1, ["final", "final commit", ""], "b=1 c=1", "open, committed by 1 [2]"),
+    ];
+    let run = |nodes, logs| salvage(&Vec::from_iter((1..=nodes).map(|id| node_with(id, logs))));
+    for (nodes, logs, keys, want) in cases {
+        let (found, report) = run(nodes, logs);
+        assert_eq!((&*found, &*verdicts(&report)), (keys, want), "{logs:?}");
+    }
+    #[cfg(feature = "planted")]
+    {
+        coracle_raft::plant_named(Some(crate::planted::Bug::SalvageSkipsUndecided.into()));
+        let lost = run(2, cases[0].1).0;
+        coracle_raft::plant_named(None);
+        assert_eq!(lost, "");
     }
 }
 
@@ -515,7 +552,7 @@ fn interleaved(schedule: &[usize]) -> Vec<(usize, usize, bool, Command)> {
         let mut steps: Vec<_> = shards.iter().map(prepare).collect();
         steps.push((shards[0], n, true, two_phase::commit(txn_id, &others, None)));
         steps.extend(shards[1..].iter().map(finish));
-        steps.push((shards[0], n, true, two_phase::forget(&[txn_id], 0)));
+        steps.push((shards[0], n, true, two_phase::forget(&[(txn_id, txn_id.decider)], 0)));
         steps.into_iter()
     };
     let mut scripts: Vec<_> = (0..12).map(script).collect();

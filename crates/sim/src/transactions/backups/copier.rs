@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coracle_engine::Reply;
-use coracle_engine::backup::Words;
+use coracle_engine::backup::{ViewHead, Words};
 
 use super::pass::{Parts, Pass};
 use crate::queue::Micros;
@@ -30,6 +30,8 @@ pub(super) enum Stage {
     Marking,
     /// Has the time of the first mark, and the replies to all.
     Sealing(u64, Vec<Reply>),
+    /// Has the views and the times of a cut, whose undecided transactions are asked about.
+    Settling(Vec<ViewHead>, (u64, u64)),
     /// Has the times of the cut, if the views are those of one.
     Reading(Pass, Option<(u64, u64)>),
 }

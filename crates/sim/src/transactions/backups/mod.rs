@@ -231,7 +231,13 @@ impl World {
                 return Ok(());
             }
             Stage::Sealing(call_ns, marks) => match cut.views(&marks, &replies) {
-                Ok(views) => (Pass::new(views), Some((call_ns, return_ns))),
+                Ok(views) => {
+                    let questions = Cut::questions(&views);
+                    self.counters.cuts_with_questions += u64::from(!questions.is_empty());
+                    let is_settled = questions.is_empty();
+                    copier.begin(Stage::Settling(views, (call_ns, return_ns)), questions);
+                    return if is_settled { self.next_round(client, copier) } else { Ok(()) };
+                }
                 Err((lost, ends)) => {
                     self.counters.cuts_lost += 1;
                     copier.begin(Stage::Resting, ends);
@@ -241,6 +247,14 @@ impl World {
                         return Ok(());
                     }
                     return self.expect_error(&lost, &all);
+                }
+            },
+            Stage::Settling(mut views, times) => match Cut::settle(&mut views, &replies) {
+                Ok(()) => (Pass::new(views), Some(times)),
+                Err(lost) => {
+                    self.counters.cuts_lost += 1;
+                    copier.begin(Stage::Resting, views.iter().map(ViewHead::end).collect());
+                    return self.expect_error(&lost, &replies);
                 }
             },
             Stage::Reading(mut pass, times) => match pass.take(&replies[0], &mut copier.parts) {

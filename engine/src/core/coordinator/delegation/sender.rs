@@ -35,8 +35,10 @@ impl Attempt {
         scripts: &dyn ShortScripts,
         work: &mut Work<'_>,
     ) -> bool {
+        // Independent commands are together to share a commit, so they are not cut up.
+        let is_worthwhile = !self.is_independent || self.only_shard().is_some();
         // Once a command is executed, its reply cannot wait for room.
-        let is_possible = !self.is_shared && work.ctx.out.room.free_bytes > 0;
+        let is_possible = is_worthwhile && work.ctx.out.room.free_bytes > 0;
         let Some(Target { group, count, is_for_sibling }) =
             is_possible.then(|| self.target(work)).flatten()
         else {

@@ -132,7 +132,9 @@ impl Core {
         }
         self.pipelines.take_back(id, request_of(&id, task), Retry::Alone);
         let pipeline = self.pipelines.of(id.client);
-        pipeline.caution.note_return(serial.min(pipeline.waiting.len()), id.access);
+        if serial > 0 {
+            pipeline.caution.note_return(serial.min(pipeline.waiting.len()), id.access);
+        }
         pipeline.close_run();
     }
 

@@ -8,7 +8,7 @@ use crate::command::{Access, Command};
 use crate::core::Core;
 use crate::core::context::Context;
 use crate::core::coordinator::batching::is_slow;
-use crate::core::coordinator::queued::QueueId;
+use crate::core::coordinator::placement::RunPlace;
 use crate::core::coordinator::queues::Place;
 use crate::core::reads::spanning_reads::NoRun;
 use crate::core::requests::pipeline::caution::Caution;
@@ -249,7 +249,8 @@ impl Core {
         let queue = match self.read_run(client, count_min..=count) {
             Ok(()) => return Ahead::Barrier,
             Err(NoRun::Unreadable) if may_batch => {
-                self.coordinator.queue_for_run(None, count, &self.ctx)
+                let run = self.pipelines.get(client).waiting.range(..count).map(|it| &it.command);
+                self.coordinator.queue_for_run(None, run, &self.ctx)
             }
             Err(_) => None,
         };
@@ -269,21 +270,21 @@ impl Core {
             let script = run().find(|it| is_slow(it));
             let host = script.or_else(|| run().find(|it| bucket_of(ctx, it).is_none()));
             let host = host.or_else(|| run().next().filter(|it| ctx.is_on_one_group(it)));
-            if let Some(queue) = self.coordinator.queue_for_run(host, count, ctx) {
-                self.move_to_queue(client, queue, count);
-                return Ahead::Queue(queue);
+            if let Some(place) = self.coordinator.queue_for_run(host, run(), ctx) {
+                self.move_to_queue(client, place, count);
+                return Ahead::Queue(place.queue);
             }
         }
         self.pipelines.of(client).caution.serial = count;
         Ahead::Barrier
     }
 
-    fn move_to_queue(&mut self, client: ClientId, queue: QueueId, count: usize) {
+    fn move_to_queue(&mut self, client: ClientId, place: RunPlace, count: usize) {
         for _ in 0..count {
             let task = self.take_task(client);
             let is_coordinated =
                 lane_of(self.pipelines.get(client), &task.command, &self.ctx).is_none();
-            self.coordinator.add_to_run(queue, task, is_coordinated, &self.ctx);
+            self.coordinator.add_to_run(place, task, is_coordinated, &self.ctx);
         }
     }
 

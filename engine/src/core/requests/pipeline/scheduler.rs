@@ -56,7 +56,7 @@ pub(super) fn decide(
             match ctx.has_stalled.then(|| down_from(ctx, command)).flatten() {
                 Some(tick) if ctx.ticks < tick => Way::NextTick,
                 Some(_) => Way::Refused,
-                None => stretches::cheapest_way(pipeline, lane, ctx),
+                None => stretches::cheapest_way(pipeline, lane, ctx, coordinator),
             }
         }
         (Ahead::Nothing, None) => Way::Alone,

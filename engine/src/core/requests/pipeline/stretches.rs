@@ -2,17 +2,18 @@
 //! flight. Any of the ways keeps the order.
 //!
 //! A *stretch* is a sequence of commands that keep their order without a transaction: those of one
-//! lane, reads, or overlapped writes. Each takes a round or a commit, and a batch about three. On
-//! one group a batch takes one.
+//! lane, reads, or overlapped writes. Each takes a round or a commit. A batch takes one commit, but
+//! on several groups also a fetch and locks.
 
-use crate::BucketId;
 use crate::command::{Access, Command};
 use crate::core::context::Context;
+use crate::core::coordinator::Coordinator;
 use crate::core::coordinator::batching::may_be_guest;
 use crate::core::requests::forwarded_batch::may_join_batch;
 use crate::core::requests::pipeline::caution::RUN_MAX;
 use crate::core::requests::pipeline::scheduler::{Way, lane_of};
 use crate::core::requests::pipeline::{Pipeline, lane};
+use crate::{BucketId, FeatureLevel};
 
 /// Rounds and commits, one after the other, up to which commands are not batched.
 pub(super) const SERIAL_STEPS_MAX: usize = 3;
@@ -68,7 +69,12 @@ impl Stretch {
 
 /// `lane` is that of the first waiting command.
 #[inline]
-pub(super) fn cheapest_way(pipeline: &Pipeline, lane: Option<BucketId>, ctx: &Context) -> Way {
+pub(super) fn cheapest_way(
+    pipeline: &Pipeline,
+    lane: Option<BucketId>,
+    ctx: &Context,
+    coordinator: &Coordinator,
+) -> Way {
     let Pipeline { waiting, caution, .. } = pipeline;
     let command = &waiting[0].command;
     let mut first = Stretch::of(command, lane, ctx);
@@ -99,14 +105,16 @@ pub(super) fn cheapest_way(pipeline: &Pipeline, lane: Option<BucketId>, ctx: &Co
         }
     }
     let later = joinable(pipeline, ctx).skip(first.length).map(stretch_of);
-    let (mut last, mut steps) = (first, first.steps());
+    let (mut last, mut steps, mut commits) = (first, first.steps(), usize::from(!first.reads));
+    let saves_commits =
+        ctx.config.map.level() >= FeatureLevel::V8 && !coordinator.is_contended(ctx);
     let steps_max = if ctx.is_on_one_group(command) { 1 } else { SERIAL_STEPS_MAX };
     for next in later.take_while(|_| caution.serial == 0) {
         last = last.extended(next).unwrap_or_else(|| {
-            steps += next.steps();
+            (steps, commits) = (steps + next.steps(), commits + usize::from(!next.reads));
             next
         });
-        if steps > steps_max {
+        if steps > steps_max || (commits > 1 && saves_commits) {
             return Way::Batch;
         }
     }
