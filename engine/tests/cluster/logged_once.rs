@@ -9,12 +9,11 @@ use coracle_raft::Record;
 
 use crate::cross_shard::{
     A, A2, B, assert_nothing_is_left, call, cluster_at, cluster_for_long_values, cluster_of,
-    command, eval, multi, multi_once, run, total,
+    command, eval, multi, multi_once, run, submit, total,
 };
-use crate::locked_reads::stall;
+use crate::large_commands;
 use crate::moves::{checkpoint, restart};
 use crate::values::long;
-use crate::{large_commands, locked_reads};
 
 /// Each way gives the keys the values `long(0)`, `long(1)` and so on.
 type Way = (&'static str, &'static [&'static str], fn(&mut Cluster, &[&str]) -> Command);
@@ -132,13 +131,18 @@ fn an_earlier_level_keeps_them_in_memory() {
 
 #[test]
 pub(super) fn a_prepare_that_outlives_its_segment_keeps_its_values() {
-    let mut cluster = locked_reads::cluster();
-    stall(&mut cluster, 4, &sets(&[A, B]), 2);
-    // It stays in doubt while its two leaders do not reach each other.
-    cluster.cut(1, 2);
+    let mut cluster = cluster_of(3, 1);
+    (0..2).for_each(|_| cluster.add_spare(1));
+    let both = multi(&cluster, &[], &sets(&[A, B]));
+    submit(&mut cluster, 4, both);
+    cluster.run(3);
+    cluster.pause(4, true);
+    cluster.run(20);
+    // Nobody looks for transactions in doubt.
+    (1..=3).for_each(|node| cluster.stop_ticks(node, true));
     turn_log_over(&mut cluster);
     assert!(total(&cluster, |it| it.transactions_prepared) > 0);
-    cluster.heal();
+    (1..=3).for_each(|node| cluster.stop_ticks(node, false));
     assert_nothing_is_left(&mut cluster);
     assert_values(&mut cluster, &[A, B], "unreadable");
 }
