@@ -287,7 +287,7 @@ fn commits_in_one_round_find_planted_bugs() {
         (Bug::BackupSkipsUndecided, a_backup_has_a_commit_that_no_shard_knows, "lost"),
         (Bug::BackupTrustsPrepares, withdrawn, "withdrawn"),
         (Bug::OlderPrepareWaits, crossed, "slow"),
-        (Bug::YoungerPrepareRefused, crossed, ""),
+        (Bug::YoungerPrepareRefused, crossed, "slow"),
         (Bug::PrepareOutlivesLog, outlives, "unreadable"),
         (Bug::TentativeFetchTrusted, tentative, "unsynced"),
         (Bug::LookalikeCounts, similar, "made up"),

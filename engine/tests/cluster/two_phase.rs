@@ -69,7 +69,9 @@ fn increments() -> [String; 3] {
 fn a_crash_at_any_step_leaves_all_or_nothing() {
     let mut cluster = cluster_of(3, 1);
     let (mut count, mut outcomes) = (0, [0; 2]);
-    for (victim, steps) in (1..=3).flat_map(|victim| (0..26).step_by(2).map(move |n| (victim, n))) {
+    for (victim, steps) in (1..=3)
+        .flat_map(|victim| (0..24).filter(|n| *n < 8 || n % 3 == 0).map(move |n| (victim, n)))
+    {
         let all = multi(&cluster, &[], &increments());
         let token = submit(&mut cluster, 1, all);
         cluster.run(steps);
@@ -88,7 +90,7 @@ fn a_crash_at_any_step_leaves_all_or_nothing() {
         cluster.start(victim);
         cluster.run(2500);
     }
-    assert!(outcomes.iter().all(|&count| count >= 2), "{outcomes:?}");
+    assert!(outcomes.iter().all(|&count| count > 2), "{outcomes:?}");
     assert_nothing_is_left(&mut cluster);
 }
 
