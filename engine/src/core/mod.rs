@@ -181,6 +181,8 @@ impl Core {
         let divergences = groups.iter().filter_map(Group::remembered).collect();
         let (replay, mut delays) = (Replay::new(&groups), Delays::default());
         delays.own.is_replaying = replay.is_long(&groups);
+        let buckets = groups.iter().flat_map(|group| group.store.buckets());
+        let highest_tag = buckets.map(|bucket| bucket.highest_tag()).max().unwrap_or(0);
         let mut ctx = Context {
             ticks: 0,
             clocks: Clocks::new(addr.node, &config.map),
@@ -215,7 +217,7 @@ impl Core {
             promises: Promises::default(),
             memos: Memos::default(),
             counters: CoreStats::default(),
-            tally: Tally::default(),
+            tally: Tally { highest_tag, ..Tally::default() },
             groups,
             config,
         };

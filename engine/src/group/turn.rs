@@ -46,6 +46,8 @@ pub(crate) struct Tally {
     pub(crate) checks: u64,
     pub(crate) values_repaired: u64,
     pub(crate) buckets_spared: u64,
+    /// The highest number of a forward tag that a replica here has applied, or has started with.
+    pub(crate) highest_tag: u64,
     /// Bytes of pending proposals of all groups.
     pub(crate) inflight_bytes: usize,
     /// Bytes of commands that wait for locks.

@@ -384,6 +384,26 @@ pub(crate) fn a_write_whose_receipt_has_expired_stays_unknown() {
     assert_eq!(show(&cluster.wait(token)), ":1");
 }
 
+/// Numbers followed the clock of their own node until it led, so they stayed below that floor.
+#[test]
+fn a_floor_that_a_wrong_clock_has_left_hides_no_outcome_after_a_restart() {
+    let mut cluster = one_shard(0);
+    let (sender, day_ms) = (follower(&cluster), 86_400_000);
+    (1..=3).for_each(|node| cluster.set_clock(node, day_ms));
+    cluster.run(40 * TICK);
+    assert_eq!(call(&mut cluster, sender, "INCR n"), ":1");
+    (1..=3).for_each(|node| cluster.set_clock(node, 0));
+    cluster.run(1400 * TICK);
+    assert_eq!(receipt_bytes(&cluster), 0);
+    cluster.kill(sender);
+    cluster.start(sender);
+    cluster.run(20 * TICK);
+    let incr = command(&cluster, "INCR n");
+    let token = submit(&mut cluster, sender, incr);
+    cluster.kill(leader(&cluster));
+    assert_eq!(show(&cluster.wait(token)), ":2");
+}
+
 fn push_long(cluster: &mut Cluster, count: usize, bytes: usize) {
     let element = vec![b'x'; bytes];
     let push: Command = decode(&[b"RPUSH", b"jobs", &element], cluster.wall()).unwrap();

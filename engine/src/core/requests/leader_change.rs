@@ -94,10 +94,6 @@ impl Core {
             return self.ctx.out.reply(origin, TaskOutcome::NotExecuted { hint: None });
         }
         let group = self.ctx.config.map.group_of_slot(slot);
-        let tag = command.view().forward_tag();
-        if let Some(tag) = tag {
-            self.tagged.observe(tag.number);
-        }
         let mut task =
             Task { follows: DURABLE, ..Task::new(origin, command, at, self.ctx.deadline()) };
         if from.node == self.ctx.config.addr.node {

@@ -33,7 +33,8 @@ pub(in crate::core) struct TaggedWrites {
     next_number: u64,
     /// Numbers follow this clock, so that those of all senders are far above the floors that
     /// expired receipts leave. It runs with the boot clock, and is never behind the wall clock or
-    /// another sender's. If it is wrong, an outcome may stay unknown, but is never false.
+    /// the numbers in the replicas here. If it is wrong, an outcome may stay unknown, but is never
+    /// false.
     clock_ms: u64,
     boot_ms: u64,
     /// By group: the first numbers of its writes in ascending order, and whether each is open. The
@@ -99,6 +100,7 @@ impl TaggedWrites {
         if !is_remote || !needs_tag(command) {
             return None;
         }
+        self.pass(ctx.tally.highest_tag);
         let (view, number) = (command.view(), self.next_number);
         self.next_number += if view.op.is_batch() { view.arg_count() as u64 } else { 1 };
         self.open[group.get() as usize].push_back((number, true));
@@ -121,10 +123,12 @@ impl TaggedWrites {
         self.open.iter().all(VecDeque::is_empty)
     }
 
-    /// Lets the numbers of this core catch up with one of another.
+    /// Lets the numbers of this core go on above one of another.
     #[inline]
-    pub(super) fn observe(&mut self, number: u64) {
+    fn pass(&mut self, number: u64) {
+        let number = number.min(CLOCK_MS_MAX << COUNT_BITS);
         self.clock_ms = self.clock_ms.max(number >> COUNT_BITS);
+        self.next_number = self.next_number.max(number + 1);
     }
 
     /// Ends the tracking of a write, whose receipts hold about `reply_bytes`.
@@ -149,7 +153,7 @@ impl TaggedWrites {
 
     /// Lets the numbers of this core get clear of a bucket's floor.
     pub(super) fn observe_floor(&mut self, floor: u64) {
-        self.observe(floor.saturating_add(RECEIPT_LIFE_MS << COUNT_BITS));
+        self.pass(floor.saturating_add(RECEIPT_LIFE_MS << COUNT_BITS));
     }
 
     /// The tasks that free the large receipts which no write has acknowledged.

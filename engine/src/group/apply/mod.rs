@@ -131,6 +131,9 @@ impl Group {
             clock = clock.at(turn.clocks.own());
         }
         self.store.set_clock(clock);
+        if let Some(tag) = view.forward_tag() {
+            turn.tally.highest_tag = turn.tally.highest_tag.max(tag.number);
+        }
         if is_stamped(&view) {
             self.time.note_stamp(term);
         }
@@ -237,6 +240,7 @@ impl Group {
         let own = view.forward_tag().map(|tag| (view.slot, tag, Reply::OK));
         let others = view.receipts().map(|(slot, tag, it)| (slot, tag, Reply::Bulk(it.to_vec())));
         for (slot, tag, reply) in own.into_iter().chain(others) {
+            turn.tally.highest_tag = turn.tally.highest_tag.max(tag.number);
             if let Some(bucket) = self.store.index_of_slot(slot) {
                 let step = BlockedStep::Receipt { index, clock, tag, reply };
                 self.execute_in_order(bucket, step, turn);

@@ -458,6 +458,11 @@ impl Bucket {
         &self.tables.sessions
     }
 
+    /// See [`Receipts::highest_number`](super::sessions::receipts::Receipts::highest_number).
+    pub(crate) fn highest_tag(&self) -> u64 {
+        self.tables.receipts.highest_number()
+    }
+
     pub(crate) const fn transactions(&self) -> &Transactions {
         &self.tables.transactions
     }

@@ -117,6 +117,12 @@ impl Receipts {
         }
     }
 
+    /// The floor, or the highest number that may become it.
+    pub(crate) fn highest_number(&self) -> u64 {
+        let last = self.senders.iter().filter_map(|sender| sender.receipts.back());
+        last.map(|receipt| receipt.number).fold(self.floor, u64::max)
+    }
+
     /// Whether [`Self::expire`] may have receipts to drop.
     pub(crate) fn are_due(&self, now: u64) -> bool {
         self.next_expiry.is_some_and(|at| at < now)
