@@ -67,6 +67,17 @@ fn the_cores_of_a_node_share_one_queue_for_as_long_as_a_key_is_contended() {
     }
 }
 
+/// Their commands are seldom in one batch, and the sibling took that for the end of the contention.
+#[test]
+fn two_clients_that_take_turns_keep_their_common_queue() {
+    let mut cluster = three_cores(1);
+    let clients = [0, 4].map(|at| rivals(&cluster).swap_remove(at));
+    repeat(&mut cluster, &clients, 20 * TICK);
+    let before = of_all_cores(&cluster, |it| it.transaction_conflicts);
+    assert!(repeat(&mut cluster, &clients, 200 * TICK) > 100 && before > 0);
+    assert_eq!(of_all_cores(&cluster, |it| it.transaction_conflicts), before);
+}
+
 /// The pause is longer than any deadline.
 #[test]
 pub(crate) fn a_batch_is_executed_once_however_slow_its_sibling_is() {

@@ -85,6 +85,10 @@ impl Queue {
                 || self.commands.iter().all(|it| self.in_flight.holds_up(it)))
     }
 
+    pub(super) const fn commands(&self) -> &VecDeque<Box<Queued>> {
+        &self.commands
+    }
+
     /// Keeps those keys in the lock set for which `is_meant` holds.
     pub(super) fn renew_lock_set(&mut self, is_meant: impl Fn(&[u8]) -> bool, now: u64) {
         let meant = self.lock_set.iter_mut().filter(|(key, _)| is_meant(key));

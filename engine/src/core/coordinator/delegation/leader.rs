@@ -232,14 +232,14 @@ impl Attempt {
         if self.delegated_shard().is_some() {
             return false;
         }
-        let (all, lock_set) = (&work.shared.delegations, &work.queues.get(self.queue).lock_set);
+        let (all, queue) = (&work.shared.delegations, &*work.queues.get(self.queue));
         let (group, sender) = (all.open[&id].group, all.sender(id));
-        match lock_set.is_empty() {
-            true => {
-                self.batch.iter().any(|it| it.delegation().and_then(|it| all.sender(it)) != sender)
-            }
-            false => lock_set.keys().any(|key| work.ctx.config.map.group_of_key(key) == group),
+        if !queue.lock_set.is_empty() {
+            return queue.lock_set.keys().any(|key| work.ctx.config.map.group_of_key(key) == group);
         }
+        // The clients of two cores can take turns, and never be in one batch.
+        let mut commands = self.batch.iter().chain(queue.commands());
+        commands.any(|it| it.delegation().and_then(|it| all.sender(it)) != sender)
     }
 
     /// The parts that leave those answers as receipts.
