@@ -324,13 +324,16 @@ pub(super) fn hot_counters_through_all_nodes_take_turns() {
         let mut lines = spread(&cluster, "INCR #", depth);
         lines.iter_mut().step_by(4).for_each(|line| *line = "INCR hot".to_owned());
         let clients = [1, 2, 3].map(|node| Connection::open(&mut cluster, node));
+        // A lock set lasts for hundreds of real commits, but for the ticks of only a few here.
+        (1..=3).for_each(|node| cluster.stop_ticks(node, true));
         for _ in 0..30 {
             let tokens = clients.map(|client| client.send(&mut cluster, &lines)).concat();
             assert!(replies(&mut cluster, tokens).iter().all(|reply| reply.starts_with(':')));
         }
+        (1..=3).for_each(|node| cluster.stop_ticks(node, false));
         assert_eq!(call(&mut cluster, 1, "GET hot"), format!("${}", 90 * depth / 4));
         let conflicts = total(&cluster, |it| it.transaction_conflicts);
-        assert!(conflicts < 90, "{conflicts} conflicts in 90 runs of {depth}");
+        assert!(conflicts < 30, "{conflicts} conflicts in 90 runs of {depth}");
         assert_nothing_is_left(&mut cluster);
     }
 }

@@ -172,7 +172,6 @@ impl Attempt {
                 first.task.command.keys().take(1).for_each(|key| plan.add(key, Default::default()));
             }
             Some(_) => return self.recall(work),
-            None if self.is_independent => {}
             None if self.locks_all() => {
                 plan = self.declared();
                 plan.add_all(&queue.known);
@@ -203,6 +202,9 @@ impl Attempt {
     /// Keeps other writes from the keys that the batch is about to fetch. It has no script, so it
     /// needs no further ones.
     fn lock_at_once(&mut self, work: &mut Work<'_>) {
+        if let Some(refusal) = work.shared.lock_pacing.begin(work.ctx) {
+            return self.refuse(refusal, work);
+        }
         let locks = self.declared().into_shards(&work.ctx.config.map);
         self.choose_decider(locks.iter().map(|it| (it.group, it.slot())), work.ctx);
         self.stage = Stage::LockingAtOnce;
@@ -378,7 +380,7 @@ impl Attempt {
             return self.repeat_with_rounds(work);
         }
         if self.is_independent {
-            return self.retry_independent(work);
+            return self.retry_independent(group, work);
         }
         self.batch
             .iter_mut()
@@ -388,13 +390,8 @@ impl Attempt {
         let wants_locks = self.stage != Stage::Verifying && group.is_some();
         let mut locks_all = wants_locks && self.batch.first().is_some_and(|it| it.is_alone);
         let known: Vec<_> = mem::take(&mut self.reading.known).into_keys().collect();
-        if wants_locks && !locks_all {
-            let mut plan = self.declared();
-            plan.add_all(&known);
-            let shards = plan.into_shards(&work.ctx.config.map);
-            let keys = shards.iter().find(|shard| Some(shard.group) == group).map(|it| &it.keys);
-            let queue = work.queues.get(self.queue);
-            let has_many = keys.is_some_and(|keys| !queue.lock_first(keys, work.ctx.ticks));
+        if let Some(group) = group.filter(|_| wants_locks && !locks_all) {
+            let has_many = !self.extend_lock_set(group, &known, work);
             locks_all = has_many && self.led_shard(work.ctx).is_none();
         }
         if !known.is_empty() {
@@ -405,6 +402,21 @@ impl Attempt {
             command.locks_all |= locks_all || command.conflicts >= UNLOCKED_ATTEMPTS;
         }
         self.give_back(false, work);
+    }
+
+    /// Has its queue lock the declared and the `known` keys of a shard first. Returns `false` if
+    /// they are too many.
+    pub(super) fn extend_lock_set(
+        &self,
+        group: GroupId,
+        known: &[Box<[u8]>],
+        work: &mut Work<'_>,
+    ) -> bool {
+        let mut plan = self.declared();
+        plan.add_all(known);
+        let shards = plan.into_shards(&work.ctx.config.map);
+        let shard = shards.iter().find(|shard| shard.group == group);
+        shard.is_none_or(|it| work.queues.get(self.queue).lock_first(&it.keys, work.ctx.ticks))
     }
 
     /// Only a planted bug does this.
@@ -488,7 +500,7 @@ impl Attempt {
         if self.has_guests() {
             work.queues.sharing.note_wait(self.waited_ticks);
         }
-        if self.is_independent {
+        if self.is_shared {
             work.queues.sharing.note_success();
         }
         for (position, keys) in evaluation.script_reads {
@@ -537,7 +549,7 @@ impl Attempt {
 
     /// Ends the attempt, and returns its unanswered commands to their queue.
     pub(super) fn give_back(&mut self, rests: bool, work: &mut Work<'_>) {
-        if !self.locks.is_empty() && !self.is_independent {
+        if !self.locks.is_empty() {
             work.shared.lock_pacing.end(work.ctx);
         }
         self.release(work);

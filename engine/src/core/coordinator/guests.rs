@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use coracle_raft::GroupId;
+
 use crate::command::Access;
 use crate::core::context::Context;
 use crate::core::coordinator::attempt::{Attempt, Work};
@@ -16,9 +18,10 @@ use crate::planted::{Bug, planted};
 /// All commands that wait in the pipeline go serially: another batch would end in the same way.
 pub(super) const WHOLE_RUN: usize = usize::MAX;
 
-/// Conflicts after which independent commands lock their keys before they fetch them, and after
-/// which they go serially.
-const UNLOCKED_CONFLICTS: u32 = 2;
+/// Conflicts of independent commands after which chance is no longer the likely cause, so that
+/// their queue gets a lock set. After more they lock all their keys, and in the end go serially.
+const CHANCE_CONFLICTS: u32 = 2;
+const UNLOCKED_CONFLICTS: u32 = 3;
 const INDEPENDENT_CONFLICTS_MAX: u32 = 6;
 
 impl Attempt {
@@ -61,16 +64,21 @@ impl Attempt {
         }
     }
 
-    /// After a conflict of independent commands. A lock set would not help, since the next batch
-    /// has other keys.
-    pub(super) fn retry_independent(&mut self, work: &mut Work<'_>) {
+    /// After a conflict of independent commands, which `group` was the lowest shard to report.
+    pub(super) fn retry_independent(&mut self, group: Option<GroupId>, work: &mut Work<'_>) {
         let (sharing, now) = (&mut work.queues.sharing, work.ctx.ticks);
         // A batch that only reads keeps nobody from committing.
-        if self.stage != Stage::Verifying {
-            sharing.note_conflict(now);
+        if self.is_shared && self.stage != Stage::Verifying {
+            sharing.note_conflict(work.ctx.config.map.group_count(), now);
         }
         let falls_apart = self.is_shared && sharing.is_contended(now);
         let may_lock = self.stage != Stage::Verifying && !self.is_blind();
+        // The next batch of a shared queue has other keys.
+        if let Some(group) = group.filter(|_| may_lock && !self.is_shared)
+            && self.batch[0].conflicts + 1 >= CHANCE_CONFLICTS
+        {
+            self.extend_lock_set(group, &[], work);
+        }
         for command in &mut self.batch {
             command.conflicts += 1;
             command.locks_all |= may_lock && command.conflicts >= UNLOCKED_CONFLICTS;

@@ -13,6 +13,11 @@ const PATIENCE_TICKS: u64 = 4;
 const MEMORY_TICKS: u64 = 40;
 /// Batches that must succeed to make up for one conflict.
 const CONFLICT_COST: u32 = 10;
+/// The same with up to so many groups.
+const FEW_GROUPS_COST: u32 = 2;
+const FEW_GROUPS: u32 = 3;
+/// The debt with which the core counts as contended.
+const DEBT_MAX: u32 = 2 * CONFLICT_COST;
 
 #[derive(Debug, Default)]
 pub(super) struct Sharing {
@@ -58,15 +63,38 @@ impl Sharing {
         self.debt = self.debt.saturating_sub(1);
     }
 
-    /// One conflict now and then costs less than what avoids it.
-    pub(super) fn note_conflict(&mut self, now: u64) {
-        if self.debt >= CONFLICT_COST {
+    /// To repeat a batch now and then costs less than a transaction for each of its runs. But with
+    /// many groups there are many rivals, and for each conflict several batches have waited.
+    pub(super) fn note_conflict(&mut self, group_count: u32, now: u64) {
+        let cost = if group_count <= FEW_GROUPS { FEW_GROUPS_COST } else { CONFLICT_COST };
+        self.debt = (self.debt + cost).min(DEBT_MAX);
+        if self.debt == DEBT_MAX {
             self.contended_until = now + MEMORY_TICKS;
         }
-        self.debt = (self.debt + CONFLICT_COST).min(2 * CONFLICT_COST);
     }
 
     pub(super) const fn is_contended(&self, now: u64) -> bool {
         now < self.contended_until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a core becomes contended if one of so many batches has a conflict.
+    fn becomes_contended(group_count: u32, batches: u32) -> bool {
+        let mut sharing = Sharing::default();
+        for _ in 0..100 {
+            (1..batches).for_each(|_| sharing.note_success());
+            sharing.note_conflict(group_count, 0);
+        }
+        sharing.is_contended(0)
+    }
+
+    #[test]
+    fn two_groups_bear_more_conflicts_than_many() {
+        assert!(becomes_contended(2, 2) && !becomes_contended(2, 3));
+        assert!(becomes_contended(64, 10) && !becomes_contended(64, 11));
     }
 }
