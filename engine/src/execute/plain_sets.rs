@@ -9,7 +9,7 @@ use crate::command::step::StepLimits;
 use crate::command::tiny_limits::effective;
 use crate::execute::change::Change;
 use crate::execute::passes::{Evaluation, Executed, FULL_BYTES};
-use crate::{Reply, SlotId, WallMillis};
+use crate::{Reply, WallMillis};
 
 /// `None` for any other batch, and for one that might meet a limit. Nothing was read, so only an
 /// attempt that `has_locks` needs to know the touched keys.
@@ -31,7 +31,7 @@ pub(crate) fn evaluate<'a>(
         }
         let mut args = view.args();
         while let (Some(key), Some(value)) = (args.next(), args.next()) {
-            pairs.push((SlotId::of_key(key), pairs.len(), key, value));
+            pairs.push((view.slot_of(key), pairs.len(), key, value));
         }
         results.push(Executed { reply: Reply::OK, publications: Vec::new() });
     }

@@ -97,6 +97,7 @@ impl Locks {
             (Op::Prepare, Some(_)) if planted(Bug::LockedWhenApplied) => {}
             (Op::Prepare | Op::Stage, Some(txn_id)) => {
                 let lock = Lock::of(txn_id, index, &view);
+                self.claims.reserve(view.arg_count());
                 self.claims.extend(view.keys().map(|key| (key.into(), lock)));
             }
             (Op::Apply | Op::Finish, Some(txn_id)) => {

@@ -15,7 +15,7 @@ use crate::group::locks::{Admission, Locks, is_behind};
 use crate::group::time::clocks::Clocks;
 use crate::planted::{Bug, planted};
 use crate::request::Task;
-use crate::store::{Lock, LogClock};
+use crate::store::{Bucket, Lock, LogClock};
 use crate::{Reply, SlotId, Via};
 
 /// Bytes of a bucket's transactions from which no more are prepared: they must fit in a snapshot.
@@ -92,19 +92,20 @@ impl Group {
         // Without locks, an entry that takes none has nothing to ask of its keys.
         let are_asked = is_first || self.has_locks();
         let mut is_behind_older = false;
-        for key in are_asked.then(|| view.keys()).into_iter().flatten() {
-            match self.held_lock(key).filter(|lock| Some(lock.txn_id) != own) {
-                Some(lock) if is_first && !is_piece && precedes(lock, own, clocks) => {
-                    is_behind_older = true;
+        for part in are_asked.then(|| view.parts()).into_iter().flatten() {
+            for key in part.own_keys() {
+                let table = self.store.bucket(part.slot_of(key)).map(Bucket::transactions);
+                let lock = self.locks.claims.get(key).copied().or_else(|| table?.lock(key));
+                match lock.filter(|&it| !self.locks.is_released(it) && Some(it.txn_id) != own) {
+                    Some(lock) if is_first && !is_piece && precedes(lock, own, clocks) => {
+                        is_behind_older = true;
+                    }
+                    other => must_wait |= other.is_some(),
                 }
-                other => must_wait |= other.is_some(),
-            }
-            if is_first
-                && !is_piece
-                && let Some(bucket) = self.store.bucket(SlotId::of_key(key))
-            {
-                floor = floor.max(bucket.transactions().floor());
-                must_wait |= bucket.transactions().bytes() > TABLE_BYTES_MAX;
+                if let Some(table) = table.filter(|_| is_first && !is_piece) {
+                    floor = floor.max(table.floor());
+                    must_wait |= table.bytes() > TABLE_BYTES_MAX;
+                }
             }
         }
         if let Some(own) = own.filter(|_| is_piece && is_first) {
@@ -129,11 +130,7 @@ impl Group {
 
     /// The transaction that has a key at the end of the log.
     pub(in crate::group) fn holder(&self, key: &[u8]) -> Option<TransactionId> {
-        self.held_lock(key).map(|lock| lock.txn_id)
-    }
-
-    fn held_lock(&self, key: &[u8]) -> Option<Lock> {
-        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock))
+        self.newest_lock(key).filter(|&lock| !self.locks.is_released(lock)).map(|lock| lock.txn_id)
     }
 
     /// Whether the keys of a transaction certainly have, at the end of the log, the versions that
