@@ -172,6 +172,16 @@ fn docs_dashboard_and_alerts_fit_what_is_served() {
 }
 
 #[test]
+fn each_core_gets_as_many_connections_of_the_plain_port() {
+    let (cluster, ports) = start(&Options { cores: 3, ..Options::single() });
+    let mut clients = Vec::from_iter((0..60).map(|_| cluster.nodes[0].client()));
+    clients.iter_mut().for_each(|client| assert_eq!(client.run("SET a 1"), Reply::OK));
+    for metric in [0, 1, 2].map(|core| format!("coracle_clients{{core=\"{core}\"}}")) {
+        wait_until(&format!("{metric} is 20"), || sum(ports[0], &metric) == 20.0);
+    }
+}
+
+#[test]
 fn metrics_count_what_clients_do() {
     let (cluster, ports) = start(&Options { cores: 2, ..Options::single() });
     let (port, mut client) = (ports[0], cluster.nodes[0].client());

@@ -8,10 +8,11 @@ use coracle_setup::fatal::Fatal;
 use coracle_tls::Session;
 
 use super::EventLoop;
+use super::mailbox::Mail;
 use crate::clients::Clients;
 use crate::clock::Reading;
 use crate::ring_key::Kind;
-use crate::shared::Phase;
+use crate::shared::{Phase, Shared};
 use crate::tls::{Arrival, Port};
 
 /// Ended handshakes that are taken in one turn.
@@ -22,7 +23,21 @@ const EXCESS_CLIENTS: usize = 32;
 const SPARED_CLIENTS: usize = 16;
 
 impl EventLoop {
-    /// Takes a connection from a listener of this kind.
+    /// Gives a connection from a listener of this kind to the core whose turn it is.
+    pub(super) fn deal(&mut self, kind: Kind, fd: OwnedFd, now: WallMillis) -> Result<(), Fatal> {
+        let Shared { dealer, config, client_limit, .. } = &*self.shared;
+        let room = || client_limit.room().saturating_sub(self.shared.clients());
+        let is_dealt = matches!(kind, Kind::PlainListener) && config.cores.len() > 1;
+        match is_dealt.then(|| dealer.next(config.cores.len(), room())).flatten() {
+            Some(core) if core != self.me.core => {
+                self.mailboxes.push_mail(self.me, core, Mail::Connection(dealer.hand_over(fd)));
+                Ok(())
+            }
+            _ => self.accepted(kind, fd, now),
+        }
+    }
+
+    /// Takes such a connection.
     pub(super) fn accepted(
         &mut self,
         kind: Kind,

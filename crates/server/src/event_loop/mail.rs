@@ -7,6 +7,7 @@ use coracle_setup::fatal::Fatal;
 use super::EventLoop;
 use super::mailbox::Mail;
 use crate::broadcast;
+use crate::ring_key::Kind;
 
 /// Messages taken from other cores of the node in one turn.
 const MAILBOX_TURN_MAX: usize = 4096;
@@ -38,6 +39,7 @@ impl EventLoop {
                 Mail::Relayed(it) => {
                     self.with_peers(|peers, context| peers.take_relayed(from, it, context));
                 }
+                Mail::Connection(it) => self.accepted(Kind::PlainListener, it.fd, *now)?,
                 Mail::Message(message) if !broadcast::is_frame(&message) => {
                     self.core.handle(Input::Peer { from, message });
                 }

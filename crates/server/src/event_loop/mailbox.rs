@@ -8,6 +8,8 @@ use coracle_net::relay::Relayed;
 use coracle_ring::Waker;
 use crossbeam::queue::ArrayQueue;
 
+use crate::shared::dealer::Handover;
+
 /// Messages that can wait for one core; beyond that, senders keep theirs and try again in the next
 /// turn.
 const CAPACITY: usize = 16 * 1024;
@@ -17,6 +19,8 @@ pub(super) enum Mail {
     Message(PeerMessage),
     /// From a core of another node.
     Relayed(Relayed),
+    /// Of the plain port. Nothing has been read from it.
+    Connection(Handover),
 }
 
 /// The inbound queue of one core; all cores of the node hold it.

@@ -255,7 +255,7 @@ impl EventLoop {
 
     fn event(&mut self, event: Event, now: WallMillis) -> Result<(), Fatal> {
         match event {
-            Event::Accepted { key, fd } => self.accepted(split(key).0, fd, now)?,
+            Event::Accepted { key, fd } => self.deal(split(key).0, fd, now)?,
             Event::AcceptFailed { key, error, .. } => {
                 let kind = split(key).0;
                 let core = self.me.core.0;

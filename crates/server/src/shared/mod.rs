@@ -2,6 +2,7 @@
 //! statistics for `INFO` and the admin port. Nothing here is on the data path.
 
 mod client_limit;
+pub(crate) mod dealer;
 mod failover;
 mod groups;
 mod health;
@@ -100,6 +101,7 @@ pub(crate) struct Shared {
     has_peer: AtomicBool,
     pub(crate) standings: Standings,
     pub(crate) client_limit: ClientLimit,
+    pub(crate) dealer: dealer::Dealer,
     pub(crate) subscriptions: Arc<Filter>,
     was_damaged: AtomicBool,
     uses_epoll: AtomicBool,
@@ -178,6 +180,7 @@ impl Shared {
             started: wall(),
             log_drops,
             client_ids: AtomicU64::new(1),
+            dealer: dealer::Dealer::default(),
             rejected_clients: AtomicU64::new(0),
             rate: Mutex::new(Rate { since: Instant::now(), commands: 0, per_second: 0 }),
             neighbours: Mutex::default(),
