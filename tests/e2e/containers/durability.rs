@@ -16,7 +16,7 @@ assert os.path.ismount(sys.argv[1])
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
 
 /// Unmounted when dropped.
-pub(super) struct Mount(pub(super) String);
+pub(crate) struct Mount(pub(super) String);
 
 impl Drop for Mount {
     fn drop(&mut self) {
@@ -25,15 +25,19 @@ impl Drop for Mount {
 }
 
 /// Makes a folder with a new file system; `None` if this machine does not allow that.
-fn mount_new(test: &str, dir: &str) -> Option<Mount> {
+pub(crate) fn mount_new(test: &str, dir: &str) -> Option<Mount> {
     fs::create_dir(dir).expect("create a folder");
     File::create(format!("{dir}.ext4")).and_then(|it| it.set_len(1 << 30)).expect("a sparse file");
     let lines = ["mkfs.ext4 -q @.ext4", "mount -o loop @.ext4 @"];
     lines.iter().all(|line| can(test, &line.replace('@', dir))).then(|| Mount(dir.to_owned()))
 }
 
+pub(crate) fn cut_power(dir: &str) {
+    check(Command::new("python3").args(["-c", SHUT_DOWN, dir]), 0, "");
+}
+
 /// On a copy, because the namespaces of other tests may keep the failed one mounted.
-fn mount_again(dir: &str) {
+pub(crate) fn mount_again(dir: &str) {
     let copy = "cp --sparse=always @.ext4 @.copy";
     for line in ["umount -l @", copy, "mv @.copy @.ext4", "mount -o loop @.ext4 @"] {
         check(&mut command(&line.replace('@', dir)), 0, "");
@@ -72,7 +76,7 @@ fn cut_power_in_split(test: &str, moment: Moment, bug: &str) -> Option<(Cluster,
     if moment == Moment::Unsaved {
         (0..5).for_each(|_| writers.wait_for_writes());
     }
-    check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
+    cut_power(&dir);
     cluster.nodes.iter_mut().for_each(Node::kill);
     let acknowledged = writers.finish();
     mount_again(&dir);
@@ -115,7 +119,7 @@ fn a_failed_sync_is_never_acknowledged() {
         cluster.wait_until_ready();
         let writers = Writers::start(&cluster, &Cluster::keys(&format!("{io}-{direct}"), 8));
         (0..5).for_each(|_| writers.wait_for_writes());
-        check(Command::new("python3").args(["-c", SHUT_DOWN, &dir]), 0, "");
+        cut_power(&dir);
         assert_eq!(cluster.nodes[0].wait_for_exit().code(), Some(4), "{io}, direct: {direct}");
         acknowledged.extend(writers.finish());
         mount_again(&dir);

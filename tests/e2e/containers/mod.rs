@@ -2,7 +2,7 @@
 //! namespaces and limits are put on plain processes.
 
 pub(crate) mod compose;
-mod durability;
+pub(crate) mod durability;
 mod image;
 mod limits;
 mod tools;
