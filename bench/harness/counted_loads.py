@@ -157,6 +157,10 @@ def toggles() -> list[Words]:
     return [("SETBIT", "bits", 999_999, n % 2) for n in range(200)]
 
 
+def mset() -> list[Words]:
+    return [("MSET", *(word for _ in range(10) for word in (key(), VALUE)))]
+
+
 def mixed() -> list[Words]:
     return [("GET", key()) if n % 2 else ("SET", key(), VALUE) for n in range(16)]
 
@@ -171,6 +175,7 @@ LOADS: dict[str, tuple[Load, list[int]]] = {
     "mixed-p16": (commands(mixed, each=16), [0]),
     # Thousands of edits of one key are in flight, and none may look at the others.
     "setbit-p200": (commands(toggles, 15, 200), [0]),
+    "mset10": (commands(mset), [0]),
     "multi": (
         commands(lambda: [("MULTI",), ("INCR", key("count")), ("SET", key(), VALUE), ("EXEC",)]),
         [0],

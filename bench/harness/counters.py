@@ -28,6 +28,31 @@ REDIS_FLAGS += ["--slowlog-log-slower-than", str(10**9)]
 CACHES = ["--cache-sim=yes", "--I1=32768,8,64", "--D1=32768,8,64", "--LL=8388608,16,64"]
 
 
+@dataclass(frozen=True, order=True)
+class Shape:
+    """A cluster of Coracle, or Redis if it has no nodes."""
+
+    nodes: int
+    cores: int = 1
+    # With 0, each core has one.
+    shards: int = 0
+
+    @staticmethod
+    def parse(text: str) -> "Shape | None":
+        """`3` is three nodes, `3x2` has two cores in each, and `3/64` has 64 shards."""
+        found = re.fullmatch(r"(\d+)(?:x([1-9]\d*))?(?:/(\d+))?", text.strip())
+        return found and Shape(int(found[1]), int(found[2] or 1), int(found[3] or 0))
+
+    @property
+    def has_one_log(self) -> bool:
+        return self.cores == 1 and self.shards == 0
+
+    def __str__(self) -> str:
+        cores = f" of {self.cores} cores" * (self.cores > 1)
+        shards = f", {self.shards} shards" * (self.shards > 0)
+        return f"{self.nodes} node{'s' * (self.nodes > 1)}{cores}{shards}"
+
+
 @dataclass
 class Counted:
     cluster: Cluster
@@ -45,21 +70,28 @@ class Counted:
         return 1e6 * seconds / max(slept_us / max(syncs, 1), 1000 * sync_ms)
 
     def costs(self, act: Callable[[], int]) -> dict[str, float]:
-        """The sums over all servers, for each of the operations that `act` reports."""
+        """The costs of each of the operations that `act` reports.
+
+        `busiest` is the instructions of one thread. The others are sums over all servers.
+        """
         self.tell_callgrind("instrumentation", "on")
         before = sum(map(log_bytes, self.cluster.servers))
         self.tell_callgrind("zero")
         count = act()
         self.tell_callgrind("dump")
         sums = Counter(log_bytes=sum(map(log_bytes, self.cluster.servers)) - before)
-        dumps = list(self.folder.glob("profile.*.*"))
-        if len(dumps) != len(self.cluster.servers):
-            fail(f"callgrind has written {len(dumps)} profiles:\n{self.cluster.logs()}")
-        for dump in dumps:
-            totals, calls = read_profile(dump.read_text(errors="replace"))
-            sums.update(totals, allocations=allocations(calls))
-            self.profiles.append(hot_code.of_calls(calls, count))
-            dump.unlink()
+        for server in self.cluster.servers:
+            dumps = list(self.folder.glob(f"profile.{server.process.pid}.*"))
+            if not dumps:
+                fail(f"callgrind has written no profile:\n{self.cluster.logs()}")
+            all_calls: Counter[tuple[str, str]] = Counter()
+            for dump in dumps:
+                totals, calls = read_profile(dump.read_text(errors="replace"))
+                sums.update(totals, allocations=allocations(calls))
+                sums["busiest"] = max(sums["busiest"], totals["instructions"])
+                all_calls.update(calls)
+                dump.unlink()
+            self.profiles.append(hot_code.of_calls(all_calls, count))
         return {name: value / count for name, value in sums.items()}
 
     def tell_callgrind(self, *words: str) -> None:
@@ -68,8 +100,7 @@ class Counted:
 
 
 @contextmanager
-def counted(nodes: int, has_callgrind: bool) -> Iterator[Counted]:
-    """Nodes of Coracle, or Redis if there are none."""
+def counted(shape: Shape, has_callgrind: bool) -> Iterator[Counted]:
     with ExitStack() as stack:
         folder = stack.enter_context(launcher.folder())
         library, shared = folder / "preload.so", folder / "shared"
@@ -78,18 +109,24 @@ def counted(nodes: int, has_callgrind: bool) -> Iterator[Counted]:
         shared.write_bytes(bytes(mmap.PAGESIZE))
         file = stack.enter_context(shared.open("r+b"))
         words = memoryview(mmap.mmap(file.fileno(), 0)).cast("Q")
-        words[STOPS_CLOCK] = has_callgrind and nodes > 0
+        words[STOPS_CLOCK] = has_callgrind and shape.nodes > 0
         prefix = ["env", f"LD_PRELOAD={library}", f"COUNTS_FILE={shared}"]
         if has_callgrind:
             prefix += [need("valgrind"), "--tool=callgrind", "--instr-atstart=no"]
             prefix += ["--fair-sched=yes", "--compress-strings=no", "--demangle=no", *CACHES]
-            prefix += [f"--callgrind-out-file={folder}/profile.%p"]
-        if nodes == 0:
+            prefix += ["--separate-threads=yes", f"--callgrind-out-file={folder}/profile.%p"]
+        if shape.nodes == 0:
             cluster = stack.enter_context(launcher.redis(1, REDIS_FLAGS, prefix))
         else:
             cluster = stack.enter_context(launcher.empty(prefix))
             tick = f"raft.tick_ms = {500 if has_callgrind else 250}"
-            launcher.add_nodes(cluster, nodes, [*SETTINGS, "checkpoint.period = 86400", tick])
+            settings = [*SETTINGS, "checkpoint.period = 86400", tick]
+            if shape.shards > 0:
+                settings += launcher.layout(shape.shards, "")
+            elif shape.cores > 1:
+                # Where the clients would draw them after a while.
+                settings += ["raft.leaders = [1]"]
+            launcher.add_nodes(cluster, shape.nodes, settings, cores=shape.cores)
             cluster.until_led()
             cluster.until_colocated()
         yield Counted(cluster, folder, words)
@@ -117,7 +154,9 @@ def read_profile(text: str) -> tuple[dict[str, int], Counter[tuple[str, str]]]:
         elif name == "calls=":
             calls[caller, callee] += int(rest.split()[0])
         else:
-            totals["instructions"], _, _, totals["code_misses"], *_ = map(int, rest.split())
+            # Zeros at the end are left out.
+            numbers = [*map(int, rest.split()), 0, 0, 0]
+            totals["instructions"], totals["code_misses"] = numbers[0], numbers[3]
     return totals, calls
 
 
