@@ -15,12 +15,16 @@ from .goals import FIGURES, measure
 PARTS = {"core": OPEN, "plain": OPEN.but(plain=(0, 1, 2))}
 RUNS = Option("rounds", 3, "runs of the load", quick=1)
 SECONDS = Option("seconds-each", 60.0, "length of a run")
+RATE = Option("rate", OPEN.rate, "writes per second")
+SHARDS = Option("shard-count", 0, "the shards of the cluster; 0 for the default", least=0)
 
 
 def main(parts: list[str]) -> None:
+    settings = launcher.layout(SHARDS.value, "") if SHARDS.value else []
     for part in parts:
-        with launcher.coracle(3) as cluster:
+        load = PARTS[part].but(seconds=SECONDS.value, rate=RATE.value)
+        with launcher.coracle(3, settings) as cluster:
             CLOSED.fill(cluster, FILL.value)
             for run in range(RUNS.value):
-                sample = measure(cluster, PARTS[part].but(seconds=SECONDS.value))
-                report(f"20,000 writes/s, {part} ports, run {run + 1}", sample, FIGURES)
+                title = f"{load.rate:,} writes/s, {part} ports, run {run + 1}"
+                report(title, measure(cluster, load), FIGURES)
